@@ -45,7 +45,6 @@ from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
-from kavka.storage.log.truncation import roll_after_gap
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
 from kavka.storage.maintenance.scrubber import InThread, Scrubber
@@ -532,7 +531,7 @@ class LogManager:
         )
         home.record_offsets(files, truncated)
         self.directories.checkpoint(home, files)
-        self.flusher.request(truncated, roll_after_gap, truncated)
+        self.flusher.request(truncated)
         self.abort_cleaning(truncated)
         if self.cleaner is None and truncated.topic_partition in home.cleaner_offsets:
             # A later start may have a log cleaner.

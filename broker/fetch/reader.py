@@ -33,6 +33,7 @@ from kavka.protocol.records.batch import (
     read_header,
 )
 from kavka.replication.fetching.deletions import encode_bounds
+from kavka.replication.fetching.hidden_epochs import EPOCH_BYTES, encode_epochs
 from kavka.replication.partitions.partition import (
     CONSUMER_REPLICA_ID,
     DEBUGGING_REPLICA_ID,
@@ -286,9 +287,8 @@ def _read(
                     result.unverified += (read,)
                 if options.is_repair:
                     partition.repair.note_served(broker.clock.monotonic())
-                is_copier = replica_id != CONSUMER_REPLICA_ID and offset < log.high_watermark
-                if is_copier and options.isolation_level != READ_COMMITTED:
-                    read.aborted = encode_bounds(log)
+                if replica_id != CONSUMER_REPLICA_ID and options.isolation_level != READ_COMMITTED:
+                    _describe_compaction(read, partition, replica_id, result)
         read.high_watermark = log.high_watermark
         read.last_stable_offset = log.last_stable_offset
         read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before
@@ -305,6 +305,20 @@ def _read(
                 failed.log_start_offset = log.deleted_before
         return failed
     return read
+
+
+def _describe_compaction(
+    read: PartitionRead, partition: Partition, replica_id: int, result: FetchResult
+) -> None:
+    """Add the compaction bounds and the leader epochs to the read of a replica that is behind."""
+    log = partition.log
+    offset = read.entry.fetch_offset
+    # After a crash, the high watermark can be lower than compaction has reached.
+    is_behind = offset < log.high_watermark or replica_id not in partition.isr.members
+    if is_behind and (bounds := encode_bounds(log)):
+        epochs = encode_epochs(log, offset) if read.size else []
+        read.aborted = bounds + epochs
+        result.size += len(epochs) * EPOCH_BYTES
 
 
 def _apply_selector(read: PartitionRead, partition: Partition, options: FetchOptions) -> None:

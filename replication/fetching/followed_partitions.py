@@ -26,6 +26,7 @@ from kavka.replication.fetching.deletions import (
     source_bounds,
 )
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
+from kavka.replication.fetching.hidden_epochs import find_hidden_start, source_epochs
 from kavka.replication.fetching.session import (
     FetchSessionHandler,
     PartitionFetchParams,
@@ -176,7 +177,7 @@ class FollowedPartitions:
         if state.partition.log.offline is not None:
             state.stage = FetchStage.FAILED
             return
-        self.settle(state)
+        self.settle(state, always=state.partition.log.leader_epochs.dirty)  # the flush may fail
 
     def _ready(self, state: PartitionFetchState) -> None:
         state.first_fetch = self._requests
@@ -271,6 +272,11 @@ class FollowedPartitions:
         self._wait_for(throttle, now)
         return True
 
+    def _count_for_throttle(self, partition: Partition, size: int) -> None:
+        throttle = self._context.throttle
+        if throttle is not None and throttle.is_on and throttle.covers(partition):
+            throttle.record(size)
+
     def end_throttling(self, now: float) -> None:
         """Resume the throttled partitions if the rate is back within the limit."""
         throttle = self._context.throttle
@@ -348,6 +354,8 @@ class FollowedPartitions:
             records = _new_records(partition_log, data)
             is_outdated = not self._admit(partition, records, data)
             if records and not is_outdated:
+                if data.aborted_transactions:
+                    records = self._store_epochs_first(state, records, data)
                 size = partition_log.append_as_follower(records, state.max_batch_epoch).size
                 if len(records) - size >= HEADER_SIZE and records[size + MAGIC_OFFSET] == 2:
                     self._confirm_epoch(state, read_header(records, size).leader_epoch)
@@ -372,9 +380,7 @@ class FollowedPartitions:
             # partitions get the response's bytes.
             tp = state.topic_partition
             self._states[tp] = self._states.pop(tp)
-            throttle = self._context.throttle
-            if throttle is not None and throttle.is_on and throttle.covers(partition):
-                throttle.record(size)
+            self._count_for_throttle(partition, size)
             self._context.replicas.follower_progressed(partition, size)
             if partition.flush_due:
                 self.settle(state)
@@ -401,6 +407,23 @@ class FollowedPartitions:
             return True
         partition.repair.note_missing_markers(missing_markers(ours, records, data))
         return not partition.repair.lacks_markers
+
+    def _store_epochs_first(
+        self, state: PartitionFetchState, records: memoryview, data: PartitionData
+    ) -> memoryview:
+        """Return the records whose leader epochs log recovery could restore. Raises KafkaError.
+
+        The others are fetched again after a flush. That stores all of the leader's later epochs, so
+        one flush serves a whole copy.
+        """
+        ours = state.partition.log
+        epochs = source_epochs(data)
+        position = find_hidden_start(ours, records) if epochs else None
+        if position is None or not ours.leader_epochs.expect(epochs, ours.log_end_offset):
+            return records
+        self.settle(state, always=True)
+        self._count_for_throttle(state.partition, len(records) - position)
+        return records[:position]
 
     def _start_saved(self, state: PartitionFetchState) -> None:
         state.unsaved_starts -= 1

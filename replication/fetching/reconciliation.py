@@ -245,8 +245,9 @@ class LogReconciler:
     ) -> SlicedWork[None]:
         """Truncate committed records, given the batch that the leader has in their place.
 
-        A leader that has copied a compacted log lacks the epochs of which no batch was left. If it
-        has only a gap where these records were, nothing is lost.
+        A leader that has copied a compacted log without its epochs, as Kafka and releases up to
+        0.9.0 do, lacks those of which no batch was left. If it has only a gap where these records
+        were, nothing is lost.
         """
         self._batch_requests -= 1
         found = read_base_offset(body)

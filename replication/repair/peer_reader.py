@@ -18,9 +18,11 @@ from kavka.protocol.messages.k01_fetch import (
 from kavka.protocol.records.batch import BatchHeader, crc_ok
 from kavka.protocol.records.replicated import iter_headers
 from kavka.replication.fetching.deletions import source_bounds
+from kavka.replication.fetching.hidden_epochs import source_epochs
 from kavka.replication.fetching.leader_queries import FETCH_VERSION
 from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID, Partition
 from kavka.replication.partitions.throttling import ReplicationThrottle
+from kavka.storage.checkpoints import EpochEntry
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.wire_client import BrokerClient, BrokerUnavailable
 
@@ -58,6 +60,7 @@ class PeerReader:
         self.high_watermark = 0
         self.pause = 0.0  # the seconds that the throttles require before the next read
         self.bounds = Bounds()
+        self.epochs: list[EpochEntry] = []
         self._throttle = throttle
         self._partition = partition
         self._connect = connect
@@ -90,8 +93,7 @@ class PeerReader:
         """
         log = self._partition.log
         first = max(offset, self.high_watermark)
-        if end > log.log_end_offset:  # the high watermark is inside a batch, or has fallen
-            raise KafkaError(ErrorCode.OFFSET_NOT_AVAILABLE)
+        end = min(end, log.log_end_offset)  # the replica fetches the rest afterwards
         if first >= end:
             return []
         # An empty response means a gap or a throttle, so a gap needs time and local confirmation.
@@ -142,8 +144,9 @@ class PeerReader:
                 self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             self.high_watermark = data.high_watermark
-            if offset < data.high_watermark:  # no other response has the bounds
+            if offset < data.high_watermark:  # other responses may lack the bounds
                 self.bounds = source_bounds(self._partition.log, data)
+            self.epochs = source_epochs(data)
             return bytes(data.records or b"")
         return b""
 

@@ -269,6 +269,8 @@ class Restore:
             # The other replica may be less compacted.
             self._logs.checkpoint_cleaned(log.topic_partition, 0)
             await self._copy_whole(copy, offset, end)
+            # A gap after the last batch is left to the fetcher, unless the old log has passed it.
+            end = min(end, max(offset, copy.log_end_offset, log.log_end_offset))
             self._whole_to = offset = end
         for found in damage:
             await self._copy_local(copy, offset, found.base_offset)
@@ -325,10 +327,12 @@ class Restore:
         log, peer = self._log, self._peers[0]
         while (offset := max(offset, log.log_start_offset)) < end:
             batches = await (self._read_patiently if copy.size else self._read)(peer, offset, end)
+            leader_lost_head = offset > log.log_end_offset and not copy.size
+            if batches and leader_lost_head:
+                truncate_fully(copy, min(offset, batches[0][0].base_offset))
+            copy.leader_epochs.expect(peer.epochs, copy.log_end_offset)
             if not batches:
                 return
-            if offset > log.log_end_offset and not copy.size:  # the leader has lost its head
-                truncate_fully(copy, min(offset, batches[0][0].base_offset))
             data = memoryview(b"".join(data for _, data in batches))
             if continuation(copy, data, peer.bounds, was_absent=False).hides_deletion:
                 raise NoIntactCopy(f"broker {peer.broker_id} removed tombstones during the copy")

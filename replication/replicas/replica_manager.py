@@ -52,7 +52,9 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.capacity import Capacity
 from kavka.storage.loading.losses import skip_lost_tail
 from kavka.storage.log.append import AppendFields, AppendInfo, AppendOrigin
+from kavka.storage.log.damage import placeholder
 from kavka.storage.log.log import Log
+from kavka.storage.log.queries import ends_in_gap
 from kavka.storage.maintenance.truncated import TruncatedRecords
 from kavka.storage.manager import LogManager
 
@@ -656,6 +658,21 @@ class ReplicaManager:
             broker_id not in partition.isr.members or offset < partition.log.high_watermark
         ):
             self._isr_manager.check_follower(partition, broker_id)
+            if offset < partition.log.log_end_offset:
+                with suppress(KafkaError):  # the next fetch tries again
+                    self._make_end_reachable(partition)
+
+    def _make_end_reachable(self, partition: Partition) -> None:
+        """Append a batch that clients skip, if the log ends in an offset gap. Raises KafkaError.
+
+        A follower passes a gap only with the batch after it. Producers may be unable to write that
+        batch until the follower has joined the ISR.
+        """
+        if ends_in_gap(partition.log):
+            end = partition.log.log_end_offset
+            batch = placeholder(end, end, partition.leader_epoch, self._clock.wall_ms())
+            view = memoryview(bytearray(batch))
+            self.append(partition, [(read_header(view), view)], 1, AppendOrigin.COORDINATOR)
 
     def follower_progressed(self, partition: Partition, size: int) -> None:
         """Record that this broker, as a follower, has appended ``size`` bytes to a partition.

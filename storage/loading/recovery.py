@@ -179,8 +179,8 @@ class LogRecovery:
             start = None
         offset = first.base_offset if start is None else start.offset
         self.replay_to(segments, offset, start)
-        # The epochs' file may predate a truncation. Recovery rebuilds the valid entries.
-        self.epochs.truncate_from_end(offset)
+        # The epochs' file may predate a truncation, so it counts only where there is no batch.
+        self.epochs.rewind(offset)
         for segment in segments.reaching(first.base_offset):
             self.witnesses.vouch_for_end(segment)
             was_longer = self.witnesses.was_longer(segment)
@@ -192,6 +192,7 @@ class LogRecovery:
                 segment.write_indexes()
                 self.producers.take_snapshot()
             segment.shrink_indexes()
+        self.epochs.pass_gap(range(self.producers.end_offset, segments.last.base_offset))
         segments.recount()
 
     def _settle_end(self, segments: Segments, segment: Segment, end: int, was_longer: bool) -> None:

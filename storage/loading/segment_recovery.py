@@ -52,6 +52,7 @@ class SegmentRecovery:
             if last_offset >= recovery_point:
                 self.bytes += size
             expected = last_offset + 1
+            previous_end = self._producers.end_offset
             try:
                 completed = replay_batch(self._producers, segment, batch)
             except KafkaError as error:
@@ -60,7 +61,9 @@ class SegmentRecovery:
                 continue
             if completed is not None and completed.aborted:
                 segment.txn_index.append(completed)
-            self._epochs.replay(batch.leader_epoch, base_offset)
+            if (epoch := batch.leader_epoch) != self._epochs.latest_epoch:
+                self._epochs.pass_gap(range(previous_end, base_offset), epoch)
+                self._epochs.replay(epoch, base_offset)
             segment.account(position, size, base_offset, last_offset, timestamp, last_offset)
             self._producers.end_offset = expected
             segment.last_batch = batch

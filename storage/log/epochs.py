@@ -4,10 +4,15 @@ It is stored as ``leader-epoch-checkpoint`` in the partition directory. The file
 on every change: log recovery rebuilds the epochs from the batches past the recovery point, and
 losing an epoch without batches is harmless. The file must be written before the recovery point
 passes a new entry's start offset, so every flush saves a dirty cache.
+
+No batch shows an epoch that starts in an offset gap. A copy is told to *expect* those epochs, and
+adopts them when it passes the gap. The file lists them after the log's own epochs, so that log
+recovery can do the same.
 """
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from kavka.storage.checkpoints import (
@@ -20,6 +25,8 @@ from kavka.storage.fs import FileSystem
 
 UNDEFINED_EPOCH: Final = -1
 UNDEFINED_OFFSET: Final = -1
+
+_start_offset: Final = attrgetter("start_offset")
 
 
 class EpochEndOffset(NamedTuple):
@@ -35,7 +42,15 @@ class LeaderEpochCache:
     Both the epochs and the start offsets are in ascending order.
     """
 
-    __slots__ = ("_epochs", "_starts", "dirty", "highest_loaded", "latest_epoch", "path")
+    __slots__ = (
+        "_epochs",
+        "_expected",
+        "_starts",
+        "dirty",
+        "highest_loaded",
+        "latest_epoch",
+        "path",
+    )
 
     def __init__(self, path: str, entries: Iterable[EpochEntry] = ()) -> None:
         self.path = path
@@ -45,6 +60,7 @@ class LeaderEpochCache:
         """The highest epoch that the log's batches had when it was loaded."""
         self._epochs: list[int] = []
         self._starts: list[int] = []
+        self._expected: tuple[EpochEntry, ...] = ()
         for entry in entries:
             if self._epochs and not (
                 entry.epoch > self._epochs[-1] and entry.start_offset > self._starts[-1]
@@ -75,6 +91,47 @@ class LeaderEpochCache:
         self._starts.append(start_offset)
         self._changed()
         return True
+
+    def expect(self, entries: Iterable[EpochEntry], end_offset: int) -> bool:
+        """Set the epochs that follow the log end offset; return whether they must be saved."""
+        expected = self._continuing(entries, end_offset)
+        if expected == self._continuing(self._expected, end_offset):
+            return False
+        self._expected = expected
+        self.dirty = True
+        return True
+
+    def pass_gap(self, gap: range, next_epoch: int | None = None) -> None:
+        """Adopt the expected epochs that start in an offset gap, up to that of the next batch."""
+        first = bisect_left(self._expected, gap.start, key=_start_offset)
+        end = bisect_left(self._expected, gap.stop, key=_start_offset)
+        for epoch, start_offset in self._continuing(self._expected[first:end]):
+            if next_epoch is None or epoch <= next_epoch:
+                self.assign(epoch, start_offset)
+        self._expected = self._expected[end:]
+
+    def rewind(self, offset: int) -> None:
+        """Turn the epochs from ``offset`` into expected ones, before the batches are replayed."""
+        later = [each for each in self.entries() if each.start_offset >= offset]
+        self.truncate_from_end(offset)
+        self.expect(later, offset)
+
+    def expect_nothing(self) -> None:
+        """Forget the expected epochs."""
+        if self._continuing(self._expected):
+            self.dirty = True
+        self._expected = ()
+
+    def _continuing(self, entries: Iterable[EpochEntry], offset: int = 0) -> tuple[EpochEntry, ...]:
+        """Return the entries from ``offset`` that can follow the cache in ascending order."""
+        found = []
+        last = self.latest or EpochEntry(UNDEFINED_EPOCH, UNDEFINED_OFFSET)
+        for entry in entries:
+            is_ascending = entry.epoch > last.epoch and entry.start_offset > last.start_offset
+            if is_ascending and entry.start_offset >= offset:
+                found.append(entry)
+                last = entry
+        return tuple(found)
 
     def replay(self, epoch: int, base_offset: int) -> None:
         """Record the epoch of a batch that is read from the log, unless a later entry exists.
@@ -112,7 +169,8 @@ class LeaderEpochCache:
         return self._epochs[later - 1] if later else UNDEFINED_EPOCH
 
     def truncate_from_end(self, end_offset: int) -> None:
-        """Remove the epochs that start at or past ``end_offset``."""
+        """Remove the epochs that start at or past ``end_offset``, and all expected ones."""
+        self.expect_nothing()
         keep = bisect_left(self._starts, end_offset)
         if keep < len(self._starts):
             del self._epochs[keep:], self._starts[keep:]
@@ -143,6 +201,7 @@ class LeaderEpochCache:
         Used after a full truncation, and for message formats v0 and v1, which have no leader
         epochs.
         """
+        self.expect_nothing()
         if self._epochs:
             self._epochs.clear()
             self._starts.clear()
@@ -162,9 +221,15 @@ class LeaderEpochCache:
         """Return all entries in ascending order."""
         return list(map(EpochEntry, self._epochs, self._starts))
 
+    def newest_in(self, offsets: range, limit: int) -> list[EpochEntry]:
+        """Return the last ``limit`` entries that start within ``offsets``, in ascending order."""
+        end = bisect_left(self._starts, offsets.stop)
+        first = max(bisect_left(self._starts, offsets.start), end - limit)
+        return list(map(EpochEntry, self._epochs[first:end], self._starts[first:end]))
+
     def encode(self) -> bytes:
         """Return the contents of the checkpoint file, for a thread to write."""
-        return encode_epochs(self.entries())
+        return encode_epochs([*self.entries(), *self._continuing(self._expected)])
 
     def save(self, fs: FileSystem, *, sync: bool = True) -> None:
         """Write the checkpoint file if the cache has unsaved changes (``dirty``). Raises OSError.

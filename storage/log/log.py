@@ -400,11 +400,14 @@ class Log:
         self.segments.size += written
         self.savepoints.backlog += size + BATCH_COST * len(headers)
         end = 0
+        previous_end = offset
         for fields in headers:
             offset, length, led_in, _, _, flags, delta, _, time, source, epoch, sequence, _ = fields
             start, end = end, end + length + LOG_OVERHEAD
             if led_in != self.leader_epochs.latest_epoch and led_in >= 0:
+                self.leader_epochs.pass_gap(range(previous_end, offset), led_in)
                 self.leader_epochs.assign(led_in, offset)
+            previous_end = offset + delta + 1
             if source < 0:  # no producer id
                 continue
             if (producer := producers.continued_by(source, epoch, sequence, flags)) is not None:
@@ -496,6 +499,7 @@ class Log:
         """Continue in a new segment at ``offset``, if the log ends before. Raises KafkaError."""
         if offset > self.log_end_offset:
             self.roll(base_offset=offset)
+            self.leader_epochs.pass_gap(range(self.log_end_offset, offset))
             self.log_end_offset = self.producers.end_offset = offset
 
     # -- reading ----------------------------------------------------------------------------
@@ -702,6 +706,7 @@ class Log:
 
         *Blocks.* Raises KAFKA_STORAGE_ERROR.
         """
+        self.leader_epochs.expect_nothing()  # a closed log has no epoch beyond its end
         with self.health.during("close"):
             if self.files.active.finish():
                 self.unsynced.mark_changed(self.log_end_offset)

@@ -1,6 +1,7 @@
-"""Lookups of legacy offsets and aborted transactions. All may raise KAFKA_STORAGE_ERROR."""
+"""Lookups of offsets and aborted transactions. All may raise KAFKA_STORAGE_ERROR."""
 
 from bisect import bisect_right
+from itertools import takewhile
 
 from kavka.protocol.errors import KafkaError
 from kavka.storage.log.fetch_slice import FetchSlice
@@ -83,3 +84,32 @@ def _end_before(log: Log, fetch_slice: FetchSlice, offset: int, error: KafkaErro
     if allowed.empty:
         raise error
     fetch_slice.size = min(fetch_slice.size, allowed.size)
+
+
+def end_of_batches(log: Log, offset: int) -> int:
+    """Return the offset after the last batch that lies below ``offset``. Raises KafkaError.
+
+    Damage counts as batches, because a repair will fill it.
+    """
+    for segment in reversed(log.segments):
+        if segment.base_offset >= offset:
+            continue
+        limit = min(offset, segment.offset_limit)
+        ends = []
+        if segment.size and segment.has_file:
+            with log.health.during("read"):
+                batches = segment.batches_from(limit - 1)
+                below = takewhile(lambda each: each.last_offset < offset, batches)
+                ends += [each.last_offset + 1 for each in below]
+        ends += [each.last_offset + 1 for each in segment.damage if each.base_offset < offset]
+        if ends:
+            return min(max(ends), limit)
+    return min(offset, log.segments.first.base_offset)
+
+
+def ends_in_gap(log: Log) -> bool:
+    """Return whether a reader of all batches stays short of the log end. Raises KafkaError."""
+    end = log.log_end_offset
+    if log.files.active.size or end == log.log_start_offset:
+        return False  # only the name of an empty segment can store such an end
+    return end_of_batches(log, end) < end

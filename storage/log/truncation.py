@@ -15,6 +15,7 @@ from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
+from kavka.storage.log.queries import end_of_batches
 from kavka.storage.log.replay import is_suspect, rebuild_producers, replay_batch
 from kavka.storage.log.walk import walk
 from kavka.storage.producers.entry import ProducerEntry
@@ -91,17 +92,18 @@ def _snapshot_before(log: Log, offset: int) -> tuple[int, Iterable[ProducerEntry
 
 
 def truncate_diverged(log: Log, offset: int) -> None:
-    """Remove the batches that the leader lacks, like :func:`truncate`.
+    """Remove the batches that the leader lacks, and end the log at the last remaining batch.
 
-    If compaction has reached them, it has removed their keys' earlier records, which the leader
-    may still have. The log is then *overcompacted*, and must be replaced.
+    If compaction has reached the removed batches, it has removed their keys' earlier records, which
+    the leader may still have. The log is then *overcompacted*, and must be replaced.
     """
+    end = end_of_batches(log, offset)
     # An unfinished pass has not raised ``clean_to``, and a copy of a log lacks ``uncleaned_from``.
     compacted_to = max(log.bounds.value.clean_to, log.files.uncleaned_from)
     if log.may_be_compacted and log.log_start_offset < offset < compacted_to:
         with log.health.during("store the compaction bounds of"):
             log.bounds.note_overcompacted(offset)
-    truncate(log, offset)
+    truncate(log, end)
 
 
 def truncate(log: Log, offset: int) -> bool:
@@ -136,20 +138,6 @@ def truncate(log: Log, offset: int) -> bool:
         log.savepoints.estimate_backlog(log.segments.last, offset)
         _notify_owner(log, deletions)
     return True
-
-
-def roll_after_gap(log: Log) -> None:
-    """Start a new segment if a truncation has left the log end offset in an offset gap.
-
-    Only a file's name can store such an end. Without it, loading would find the batches at odds
-    with the checkpoints, and report a loss. Call this after the flush that follows a truncation.
-    """
-    if log.offline is not None or log.unsynced.needs_flush_before_append:
-        return
-    # A failure costs at most that false report, after which the replica fetches again.
-    with suppress(KafkaError), log.health.during("read"):
-        if log.files.active.read_end() < log.log_end_offset:
-            log.roll()
 
 
 def truncate_fully(log: Log, offset: int) -> None:

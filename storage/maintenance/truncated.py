@@ -207,7 +207,8 @@ class TruncatedRecords:
         self._last_ms = max(self._clock.wall_ms(), self._last_ms + 1)  # makes the name unique
         first = max(min(offset, ranges[0].base_offset), log.deleted_before)  # a batch goes whole
         size = sum(each.size for each in ranges)
-        is_committed = offset < log.high_watermark and not is_superseded
+        first_held = max(offset, ranges[0].base_offset)  # a gap has no records to lose
+        is_committed = first_held < log.high_watermark and not is_superseded
         return Tail(self._last_ms, is_committed, first, log.log_end_offset - 1, size)
 
     def _keeps(self, log: Log, tail: Tail) -> bool:

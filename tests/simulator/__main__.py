@@ -8,6 +8,7 @@ snapshots, and wipes or restores ZooKeeper.
 ``--recreations`` deletes and recreates a topic in every schedule.
 ``--damage`` damages records on one broker, and ``--scrubs`` runs similar plans without damage.
 ``--compacted`` copies, stops and damages the replicas of a compacted topic.
+``--outages`` lets the outages of those replicas overlap, with unreplicated records.
 """
 
 import asyncio
@@ -17,6 +18,7 @@ import sys
 import time
 
 from tests.simulator.compacted import simulate_compacted
+from tests.simulator.outages import simulate_outages
 from tests.simulator.scenario import Plan, SimulationResult, simulate
 
 PLANS = {
@@ -43,6 +45,8 @@ def run(seed: int) -> SimulationResult:
     """Run a seed in the mode that the command line selects."""
     if "--compacted" in sys.argv:
         return simulate_compacted(seed)
+    if "--outages" in sys.argv:
+        return simulate_outages(seed)
     plan = next((PLANS[text] for text in sys.argv if text in PLANS), Plan.of)(seed)
     result = simulate(seed, plan)
     return result._replace(problem=result.problem and f"{result.problem} {plan}")
@@ -56,7 +60,8 @@ def main() -> int:
     logging.getLogger("kavka").setLevel(logging.CRITICAL + 1)  # disks fail on purpose
     sys.unraisablehook = lambda _: None  # coroutines of killed brokers fail in their cleanup
     gc.disable()  # saves 10 %; there is little garbage until a run ends
-    numbers = [int(text) for text in sys.argv[1:] if text not in (*PLANS, "--compacted")]
+    modes = (*PLANS, "--compacted", "--outages")
+    numbers = [int(text) for text in sys.argv[1:] if text not in modes]
     if len(numbers) == 1:
         logging.getLogger("kavka").setLevel(logging.INFO)
         logging.getLogger("kavka").addHandler(TraceHandler())

@@ -1,11 +1,12 @@
 """Steps and checks for tests of a compacted topic in a simulated cluster."""
 
 from kavka.protocol.messages.k44_incremental_alter_configs import IncrementalAlterConfigsResponse
-from kavka.protocol.records.batch import Record, build_batch
+from kavka.protocol.records.batch import Record, build_batch, read_header
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.compacted import ALL_BROKERS, TOPIC, config_change
 from tests.simulator.damage import overwrite, segment_files
 from tests.simulator.steps import kill, pass_time, start, state
+from tests.support.logs import records
 
 HOME = "/data/t-0"
 KEYS = [b"<live %02d>" % number for number in range(12)]
@@ -67,6 +68,17 @@ def miss_tombstone(cluster, *numbers):
 
 def stored(cluster, number):
     return b"".join(file.content() for file in segment_files(cluster.nodes[number], TP))
+
+
+def values(log):
+    """Return the latest value of each key that has not been deleted."""
+    found, offset = {}, log.log_start_offset
+    while batch := log.read(offset, 1, log.log_end_offset).view():
+        header = read_header(batch)
+        if not header.is_control:
+            found |= {each.key: each.value for each in records(batch)}
+        offset = header.next_offset
+    return {key: value for key, value in found.items() if value is not None}
 
 
 def has_live_keys(cluster, number):

@@ -9,13 +9,12 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from kavka.protocol.records.batch import read_header
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from kavka.storage.compaction.cleaning_pass import CleaningAborted, CleaningPass
 from kavka.storage.log.compaction_bounds import StoredBounds
-from kavka.storage.log.truncation import truncate_diverged
+from kavka.storage.log.truncation import truncate, truncate_diverged
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP
 from tests.simulator.compacted_steps import (
@@ -32,9 +31,9 @@ from tests.simulator.compacted_steps import (
     spoil,
     stored,
     throttle,
+    values,
 )
 from tests.simulator.steps import kill, pass_time, start
-from tests.support.logs import records
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
@@ -91,20 +90,12 @@ def rejoin(cluster, *numbers):
 
 def await_truncation(cluster, number):
     start(cluster, number)
-    cluster.wait(lambda: cluster.log(number).log_end_offset == cluster.log(3).log_end_offset)
+    cluster.wait(lambda: cluster.log(number).log_end_offset <= cluster.log(3).log_end_offset)
 
 
 def assert_is_complete(cluster, number):
     assert SUPERSEDED in stored(cluster, number) and has_live_keys(cluster, number)
     assert not cluster.log(number).is_overcompacted
-
-
-def values(log):
-    found, offset = {}, log.log_start_offset
-    while batch := log.read(offset, 1, log.log_end_offset).view():
-        found |= {each.key: each.value for each in records(batch)}
-        offset = read_header(batch).next_offset
-    return {key: value for key, value in found.items() if value is not None}
 
 
 @pytest.mark.parametrize("min_isr", ["1", "2", "3"])
@@ -191,6 +182,33 @@ def test_a_leader_may_end_in_the_same_gap_beyond_its_high_watermark(is_throttled
     start(cluster, 2)
     cluster.wait(lambda: 2 in cluster.isr(), 120)
     assert has_live_keys(cluster, 2)
+
+
+def truncate_like_0_9_0(log, offset):
+    truncate(log, offset)
+    log.roll()
+
+
+@pytest.mark.parametrize("keeps_gap", [False, True])
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_replica_joins_a_leader_that_was_truncated_into_a_gap(
+    keeps_gap, is_new, failing_copies, monkeypatch
+):
+    cluster = with_outdated_leader(min_isr="2")
+    if keeps_gap:
+        truncation = "kavka.storage.maintenance.truncated.truncate_diverged"
+        monkeypatch.setattr(truncation, truncate_like_0_9_0)
+    await_truncation(cluster, 1)
+    kill(cluster, 3)
+    failing_copies()
+    cluster.wait(lambda: cluster.leads(1))
+    end = cluster.log(1).log_end_offset
+    expected = values(cluster.log(1))
+    if is_new:
+        cluster.nodes[2].replace_disk()
+    rejoin(cluster, 2)
+    assert values(cluster.log(2)) == expected
+    assert cluster.log(1).log_end_offset == end + keeps_gap
 
 
 def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies):

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.storage.log.truncation import roll_after_gap, truncate
+from kavka.storage.log.truncation import truncate, truncate_diverged
 from tests.support.logs import PartitionDir, append, batch, read_values
 
 
@@ -84,21 +84,53 @@ def test_the_batch_after_a_truncation_into_a_gap_keeps_its_offset(tmp_path, is_l
 
 @pytest.mark.parametrize("end", [1, 2, 5])
 @pytest.mark.parametrize("skipped", [None, 0, 1, 2], ids="next batch: {}".format)
-def test_a_checkpoint_inside_a_gap_suggests_no_loss(tmp_path, end, skipped):
+def test_a_truncation_ends_at_the_last_batch_and_suggests_no_loss(tmp_path, end, skipped):
     directory = PartitionDir(str(tmp_path / "orders-0"))
     log = directory.open()
     for offset in (0, 5):
         log.append_as_follower(batch(str(offset), base_offset=offset)[1])
-    truncate(log, end)
+    truncate_diverged(log, end)
     log.flush()
-    roll_after_gap(log)
-    assert len(log.segments) == (1 if end == 1 else 2)
+    assert (log.log_end_offset, len(log.segments)) == (1, 1)
     if skipped is not None:
         log.append_as_follower(batch("new", base_offset=end + skipped)[1])
     log.abandon()
-    recovered = directory.open(clean=False, recovery_point=end)
+    recovered = directory.open(clean=False, recovery_point=log.recovery_point)
     assert recovered.log_end_offset == log.log_end_offset
     assert recovered.lost_tail is None and not recovered.is_damaged
+
+
+@pytest.mark.parametrize(("offset", "end"), [(0, 0), (3, 1), (5, 1), (6, 6), (9, 7), (10, 7)])
+def test_a_truncation_finds_the_last_batch_in_any_segment(log, offset, end):
+    log.skip_to(8)
+    log.append_as_follower(batch("9", "10", base_offset=9)[1])
+    truncate_diverged(log, offset)
+    assert log.log_end_offset == end
+
+
+def test_a_truncation_into_the_gap_of_the_log_start_offset_revives_nothing(log):
+    log.advance_high_watermark(7)
+    log.increment_log_start_offset(3)
+    truncate_diverged(log, 4)
+    assert log.log_start_offset == log.log_end_offset == 1
+
+
+def test_a_truncation_does_not_take_missing_records_for_a_gap(directory, log):
+    log.close()
+    os.truncate(log.segments[1].path, 0)
+    damaged = directory.open(recovery_point=7)
+    truncate_diverged(damaged, 6)
+    assert damaged.log_end_offset == 6 and damaged.is_damaged
+
+
+@pytest.mark.parametrize("is_clean", [True, False])
+def test_a_log_that_0_9_0_left_ending_in_a_gap_opens_whole(directory, log, is_clean):
+    truncate(log, 3)
+    log.roll()
+    log.close()
+    opened = directory.open(clean=is_clean, recovery_point=3)
+    assert opened.log_end_offset == 3
+    assert opened.lost_tail is None and not opened.is_damaged
 
 
 def test_a_loss_after_a_gap_is_still_found(directory, log):
