@@ -315,3 +315,24 @@ def test_followers_copy_and_serve_kafkas_old_message_formats(mixed: Mixed, versi
         wait_for("all records", has_all, 60)
     assert received == sent
     assert "damage" not in ours[1].log()
+
+
+@pytest.mark.long
+def test_kafka_ignores_the_leader_epochs_of_a_compacted_log(mixed: Mixed) -> None:
+    ours = mixed.ours
+    ours.create(TOPIC, 1, replica_assignment=[[1, 2, KAFKA_ID]], cleanup_policy="compact")
+    producer = Producer({"bootstrap.servers": ours.bootstrap})
+    mixed.kill()
+    for member in (ours[1], ours[2]):  # each stop begins a leader epoch
+        ours.wait_for_isr(TOPIC, 2, 60)
+        member.stop()
+        producer.produce(TOPIC, b"value", b"%d" % member.broker_id)
+        assert producer.flush(60) == 0
+        member.start()
+    mixed.start()
+    ours.wait_for_isr(TOPIC, 3, 60)
+    ours[1].stop()
+    segment = f"{TOPIC}-0/{0:020}.log"
+    copied = (mixed.directory / "data" / segment).read_bytes()
+    assert copied.count(b"value") >= 2
+    assert copied == (ours[1].data_dir / segment).read_bytes()

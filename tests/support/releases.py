@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-COMMITS = {"0.6.0": "641f75d3", "0.7.0": "021d9703", "0.8.0": "7ed049ef"}
+COMMITS = {"0.6.0": "641f75d3", "0.7.0": "021d9703", "0.8.0": "7ed049ef", "0.9.0": "8147caca"}
 
 _PACKAGES = ("broker", "config", "management", "protocol", "replication", "storage")
 

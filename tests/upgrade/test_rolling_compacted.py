@@ -4,6 +4,7 @@ Run it with ``-s`` to see the longest wait of a write and of an offset commit.
 """
 
 import os
+import shutil
 import subprocess
 import sys
 import threading
@@ -14,6 +15,7 @@ from contextlib import closing, suppress
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
+from tests import encryption
 from tests.cluster.kafka_cluster import Cluster
 from tests.support.broker_process import wait_for
 from tests.support.releases import COMMITS, unpack
@@ -63,18 +65,19 @@ class Load:
             yield (turn := turn + 1)
             self.longest[kind] = max(self.longest[kind], time.monotonic() - began)
 
-    def read(self):
-        settings = {**self.settings, "group.id": "reader", "enable.partition.eof": True}
-        table, ended = {}, set()
-        with closing(Consumer(settings)) as consumer:
-            consumer.assign([TopicPartition("table", each, 0) for each in range(3)])
-            while len(ended) < 3:
-                record = consumer.poll(60)
-                if record.error():
-                    ended.add(record.partition())
-                else:
-                    table[record.key()] = record.value()
-        return table
+
+def read_table(client_settings, topic, partitions):
+    settings = {**client_settings, "group.id": "reader", "enable.partition.eof": True}
+    table, ended = {}, set()
+    with closing(Consumer(settings)) as consumer:
+        consumer.assign([TopicPartition(topic, each, 0) for each in range(partitions)])
+        while len(ended) < partitions:
+            record = consumer.poll(60)
+            if record.error():
+                ended.add(record.partition())
+            else:
+                table[record.key()] = record.value()
+    return table
 
 
 def _commits(consumer, offsets):
@@ -130,9 +133,88 @@ def test_no_compacted_log_is_copied_again(version, tmp_path):
             for client in clients:
                 client.result()
             print(f"{version}: the longest waits in seconds were {load.longest}")
-            assert load.read() == load.table
+            assert read_table(load.settings, "table", 3) == load.table
             for member in cluster.running:
                 assert "copy a log again" not in member.log()
         finally:
             load.ending.set()
+            cluster.stop()
+
+
+class Tables:
+    """A plain and an encrypted compacted topic, which one transactional producer writes."""
+
+    topics = ("plain", "encrypted")
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+        self.settings = {"bootstrap.servers": cluster.bootstrap, "log_level": 0}
+        for topic in self.topics:
+            is_encrypted = str(topic == "encrypted").lower()
+            cluster.create(topic, 1, cleanup_policy="compact", encryption_enable=is_encrypted)
+        self.producer = Producer({**self.settings, "transactional.id": "writer"})
+        self.producer.init_transactions(120)
+        self.expected = {}
+
+    def write(self):
+        """Commit and abort records, and wait until compaction has removed the first batches."""
+        logged = {member: len(member.log()) for member in self.cluster.running}
+        serial = b"%d" % len(self.expected)
+        busy = [(b"busy", serial.ljust(600_000))] * 2
+        committed = [*busy, (serial, b"kept"), (b"deleted", serial), (b"deleted", None)]
+        self._transact(committed, self.producer.commit_transaction)
+        self._transact([(serial, b"aborted"), busy[0]], self.producer.abort_transaction)
+        self.expected.update(committed)
+
+        def are_compacted():
+            return all(
+                f"Log cleaning finished partition={topic}" in member.log()[before:]
+                for member, before in logged.items()
+                for topic in self.topics
+            )
+
+        wait_for("compaction", are_compacted, 120)
+
+    def _transact(self, pairs, end):
+        self.producer.begin_transaction()
+        for key, value in pairs:
+            for topic in self.topics:
+                self.producer.produce(topic, value, key)
+        assert self.producer.flush(120) == 0
+        end(120)
+
+    def restart(self, member, source, *, has_new_disk=False):
+        """Restart a broker from ``source``, or else as this version, with writes in between."""
+        assert member.stop() == 0
+        if has_new_disk:
+            shutil.rmtree(member.data_dir)
+        self.write()
+        launch_release(member, source) if source else member.launch()
+        member.await_ready()
+        for topic in (*self.topics, "__transaction_state"):
+            self.cluster.wait_for_isr(topic, 3, 120)
+        for topic in self.topics:
+            assert read_table(self.settings, topic, 1) == self.expected
+
+
+def test_copies_between_the_versions_survive_an_upgrade_and_a_rollback(tmp_path):
+    settings = {**SETTINGS, "log.encryption.key.location": encryption.ONE}
+    release = unpack(COMMITS["0.9.0"], tmp_path)
+    with running_zookeeper(tmp_path / "zookeeper") as zookeeper:
+        cluster = Cluster(zookeeper, tmp_path, 3, settings)
+        try:
+            for member in cluster.members.values():
+                launch_release(member, release)
+                member.await_ready()
+            cluster.wait_for_brokers(cluster.members)
+            tables = Tables(cluster)
+            tables.write()
+            # In each direction, the first broker copies from the other version, and the last from
+            # its own.
+            for source in (None, release):
+                for number, member in cluster.members.items():
+                    tables.restart(member, source, has_new_disk=number != 2)
+            for complaint in ("copy a log again", "Truncated committed", "damaged", "are missing"):
+                assert complaint not in cluster.logs()
+        finally:
             cluster.stop()
