@@ -50,7 +50,7 @@ class FetchListener(Protocol):
         """
 
     def replace_log(self, partition: Partition) -> None:
-        """Replace a follower's log with a peer's, from ``partition.replace_from``."""
+        """Replace a follower's log with a peer's, from ``partition.repair.replace_from``."""
 
     def save_start(self, partition: Partition, callback: Callable[[], None]) -> None:
         """Make the log start offset durable, then call ``callback``, even after a failure."""

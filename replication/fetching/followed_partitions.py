@@ -26,7 +26,7 @@ from kavka.replication.fetching.deletions import (
     source_bounds,
 )
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
-from kavka.replication.fetching.hidden_epochs import find_hidden_start, source_epochs
+from kavka.replication.fetching.hidden_epochs import find_hidden_start, has_epochs, source_epochs
 from kavka.replication.fetching.session import (
     FetchSessionHandler,
     PartitionFetchParams,
@@ -417,9 +417,10 @@ class FollowedPartitions:
         one flush serves a whole copy.
         """
         ours = state.partition.log
-        epochs = source_epochs(data)
-        position = find_hidden_start(ours, records) if epochs else None
-        if position is None or not ours.leader_epochs.expect(epochs, ours.log_end_offset):
+        position = find_hidden_start(ours, records) if has_epochs(data) else None
+        if position is None:
+            return records
+        if not ours.leader_epochs.expect(source_epochs(data), ours.log_end_offset):
             return records
         self.settle(state, always=True)
         self._count_for_throttle(state.partition, len(records) - position)

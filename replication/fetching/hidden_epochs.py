@@ -27,6 +27,11 @@ def encode_epochs(log: Log, offset: int) -> list[AbortedTxn]:
     return [AbortedTxn(_EPOCH_0 - epoch, start, 0, 0) for epoch, start in entries]
 
 
+def has_epochs(data: PartitionData) -> bool:
+    """Return whether any leader epochs were sent with ``data``."""
+    return any(each.producer_id <= _EPOCH_0 for each in data.aborted_transactions or ())
+
+
 def source_epochs(data: PartitionData) -> list[EpochEntry]:
     """Return the leader epochs that were sent with ``data``."""
     return [

@@ -81,6 +81,9 @@ class PeerReader:
                 return []
             if not data and self._partition.lacks_compacted_records:
                 return await self._read_uncommitted(offset, end)
+            is_past_old_log = offset >= self._partition.log.log_end_offset
+            if not data and self._partition.repair.is_outdated and is_past_old_log:
+                return []  # the replica fetches the rest afterwards
             return self._verified(data, offset, end)
         except (BrokerUnavailable, KafkaError, OSError) as error:
             raise NoIntactCopy(f"broker {self.broker_id}: {error}") from None

@@ -673,6 +673,11 @@ class ReplicaManager:
             batch = placeholder(end, end, partition.leader_epoch, self._clock.wall_ms())
             view = memoryview(bytearray(batch))
             self.append(partition, [(read_header(view), view)], 1, AppendOrigin.COORDINATOR)
+            log.info(
+                "Appended a marker after the offset gap at the log's end partition=%s offset=%d",
+                partition.topic_partition,
+                end,
+            )
 
     def follower_progressed(self, partition: Partition, size: int) -> None:
         """Record that this broker, as a follower, has appended ``size`` bytes to a partition.

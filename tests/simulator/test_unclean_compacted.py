@@ -27,6 +27,7 @@ from tests.simulator.compacted_steps import (
     delete_key,
     fill,
     has_live_keys,
+    miss_tombstone,
     scrub,
     spoil,
     stored,
@@ -57,6 +58,16 @@ def failing_copies(monkeypatch):
 
     monkeypatch.setattr(Restore, "rebuild", fail)
     return monkeypatch.undo
+
+
+def truncate_like_0_9_0(monkeypatch):
+    """Let truncations end inside offset gaps."""
+
+    def truncate_and_roll(log, offset):
+        truncate(log, offset)
+        log.roll()
+
+    monkeypatch.setattr("kavka.storage.maintenance.truncated.truncate_diverged", truncate_and_roll)
 
 
 def no_room(*_):
@@ -170,8 +181,11 @@ def test_the_copy_starts_where_the_leader_does():
 
 
 @pytest.mark.parametrize("is_throttled", [False, True])
-def test_a_leader_may_end_in_the_same_gap_beyond_its_high_watermark(is_throttled, failing_copies):
+def test_a_leader_may_end_in_the_same_gap_beyond_its_high_watermark(
+    is_throttled, failing_copies, monkeypatch
+):
     cluster = with_outdated_leader(min_isr="2")
+    truncate_like_0_9_0(monkeypatch)
     await_truncation(cluster, 1)
     kill(cluster, 3)
     failing_copies()
@@ -184,11 +198,6 @@ def test_a_leader_may_end_in_the_same_gap_beyond_its_high_watermark(is_throttled
     assert has_live_keys(cluster, 2)
 
 
-def truncate_like_0_9_0(log, offset):
-    truncate(log, offset)
-    log.roll()
-
-
 @pytest.mark.parametrize("keeps_gap", [False, True])
 @pytest.mark.parametrize("is_new", [True, False])
 def test_a_replica_joins_a_leader_that_was_truncated_into_a_gap(
@@ -196,8 +205,7 @@ def test_a_replica_joins_a_leader_that_was_truncated_into_a_gap(
 ):
     cluster = with_outdated_leader(min_isr="2")
     if keeps_gap:
-        truncation = "kavka.storage.maintenance.truncated.truncate_diverged"
-        monkeypatch.setattr(truncation, truncate_like_0_9_0)
+        truncate_like_0_9_0(monkeypatch)
     await_truncation(cluster, 1)
     kill(cluster, 3)
     failing_copies()
@@ -211,7 +219,19 @@ def test_a_replica_joins_a_leader_that_was_truncated_into_a_gap(
     assert cluster.log(1).log_end_offset == end + keeps_gap
 
 
-def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies):
+def test_an_outdated_follower_replaces_its_log_with_one_that_ends_in_a_gap():
+    cluster = compacted(min_insync_replicas="2")
+    miss_tombstone(cluster, 2)
+    kill(cluster, 3)
+    log = cluster.log(1)
+    end = log.log_end_offset + 5
+    cluster.nodes[1].process.loop.call_soon(log.skip_to, end)
+    cluster.nodes[1].process.loop.call_soon(log.advance_high_watermark, end)
+    rejoin(cluster, 2)
+    assert values(cluster.log(2)) == values(log)
+
+
+def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies, monkeypatch):
     """A second election has lost the complete replica. The others have compacted differently."""
     cluster = compacted(unclean_leader_election_enable="true")
     append(cluster, (b"filler", SUPERSEDED))
@@ -226,6 +246,7 @@ def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies):
     kill(cluster, 1)
     start(cluster, 3)
     cluster.wait(lambda: cluster.leads(3))
+    truncate_like_0_9_0(monkeypatch)
     await_truncation(cluster, 1)
     kill(cluster, 3)
     failing_copies()
