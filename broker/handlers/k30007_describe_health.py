@@ -82,6 +82,7 @@ async def handle(
         zookeeper=zookeeper,
         short_isrs=_short_isrs(broker, request),
         missing_heads=_missing_heads(broker, request)[:_REPLICAS_MAX],
+        copied_partitions=_copied_partitions(broker, request)[:_REPLICAS_MAX],
         directory_failures=failures,
         slow_directories=slow,
         capacity_rejections=broker.capacity.rejection_reasons(),
@@ -174,8 +175,8 @@ def _add_truncations(broker: "Broker", request: "Request", report: DescribeHealt
 
 def _add_damage(broker: "Broker", request: "Request", report: DescribeHealthResponse) -> None:
     damaged = broker.logs.damaged()
-    failed = (each for each in broker.replicas if each.repair_failure)
-    damaged += [e.log for e in failed if e.replace_from is not None and not e.log.is_damaged]
+    failed = (each for each in broker.replicas if each.repair.failure)
+    damaged += [e.log for e in failed if e.repair.is_outdated and not e.log.is_damaged]
     report.damaged_partitions = len(damaged)
     visible = [log for log in damaged if _may_see(broker, request, log.topic_partition.topic)]
     report.damaged_places = [_damage_of(broker, log) for log in visible[:_PLACES_MAX]]
@@ -206,7 +207,7 @@ def _damage_of(broker: "Broker", log: "Log") -> str:
     topic, index = log.topic_partition
     state = "no other replica"
     if (replica := broker.replicas.partitions_of(topic).get(index)) and len(replica.replicas) > 1:
-        failure = replica.repair_failure
+        failure = replica.repair.failure
         state = f"repair failed: {failure:.300}" if failure else "being repaired"
     if not ranges:
         return f"{log.directory} is outdated, and stays out of the ISR ({state})"
@@ -221,6 +222,15 @@ def _missing_heads(broker: "Broker", request: "Request") -> list[ReplicaRange]:
         if len(each.replicas) > 1
         and (head := accepted_head(each.log))
         and _may_see(broker, request, each.topic)
+    ]
+
+
+def _copied_partitions(broker: "Broker", request: "Request") -> list[str]:
+    """Return the partitions whose whole log this broker is copying from another."""
+    return [
+        f"{each.topic}-{each.index}"
+        for each in broker.replicas
+        if each.repair.is_copying and not each.is_leader and _may_see(broker, request, each.topic)
     ]
 
 

@@ -152,6 +152,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     scrubs: list[ScrubStatus] = array(ScrubStatus, tag=33)
     damaged_ranges: list[ReplicaRange] = array(ReplicaRange, tag=34)  # each spans a log's damage
     missing_heads: list[ReplicaRange] = array(ReplicaRange, tag=35)  # segments deleted by hand
+    copied_partitions: list[str] = array(string, tag=36)  # to this broker; as topic-index
     certificates: list[ExpiringCertificate] = array(ExpiringCertificate, tag=40)
     security_problems: list[str] = array(string, tag=41)  # of TLS and SASL, each with its remedy
     listeners: list[str] = array(string, tag=42)  # the names of those that are advertised

@@ -373,6 +373,7 @@ class FollowedPartitions:
             self.replace_log(state, partition_log.log_start_offset, why)
         elif was_behind and partition_log.log_end_offset >= data.high_watermark:
             self._context.absences.end(state.topic_partition)
+            partition.repair.note_caught_up()
         if size:
             partition.repair.cancel_replacement()  # a new leader has what the last one lacked
             state.failures = 0
@@ -399,6 +400,7 @@ class FollowedPartitions:
             absences, source = self._context.absences, source_bounds(ours, data)
             if not ours.size:
                 absences.begin_copy(partition.topic_partition)
+                partition.repair.begin_first_copy()
             case = continuation(ours, records, source, was_absent=absences.is_long(ours))
             if case.hides_deletion:
                 return False

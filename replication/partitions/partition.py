@@ -179,14 +179,6 @@ class Partition:
         return TopicPartition(self.topic, self.index)
 
     @property
-    def repair_failure(self) -> str:
-        return self.repair.failure
-
-    @property
-    def replace_from(self) -> int | None:
-        return self.repair.replace_from
-
-    @property
     def awaits_repair(self) -> bool:
         """Whether readers that meet damage should wait for another replica's copy."""
         return len(self.replicas) > 1 and not self.repair.failure

@@ -12,6 +12,7 @@ class RepairState:
 
     __slots__ = (
         "_failure",
+        "_is_first_copy",
         "_is_hopeless",
         "_missing_markers",
         "_replace_from",
@@ -21,6 +22,7 @@ class RepairState:
 
     def __init__(self) -> None:
         self._replace_from: int | None = None
+        self._is_first_copy = False
         # Transactions are named by their first offsets. If one is still open after the log was
         # replaced for it, no replica has its marker.
         self._missing_markers = _NO_TRANSACTIONS
@@ -38,6 +40,11 @@ class RepairState:
     def is_outdated(self) -> bool:
         """Whether the log must be replaced with a peer's."""
         return self._replace_from is not None
+
+    @property
+    def is_copying(self) -> bool:
+        """Whether the replica is copying a whole log, and that is not known to fail."""
+        return (self._is_first_copy or self.is_outdated) and not self._failure
 
     @property
     def lacks_markers(self) -> bool:
@@ -62,6 +69,14 @@ class RepairState:
     def note_missing_markers(self, transactions: frozenset[int]) -> None:
         """Record the transactions that the leader has ended, but that would stay open here."""
         self._missing_markers = transactions - self._sought_markers
+
+    def begin_first_copy(self) -> None:
+        """Record that the log is empty, while the leader has committed records."""
+        self._is_first_copy = True
+
+    def note_caught_up(self) -> None:
+        """Record that the log has all committed records."""
+        self._is_first_copy = False
 
     def begin_replacement(self, start: int) -> None:
         """Record that the leader's log cannot continue this one."""

@@ -134,6 +134,22 @@ def test_a_follower_that_cannot_copy_keeps_its_log_and_says_why(failing_copies):
     assert_is_complete(cluster, 1)
 
 
+@pytest.mark.parametrize("has_new_disk", [False, True])
+def test_a_follower_reports_its_copy_while_that_runs(has_new_disk):
+    def reported():
+        report = cluster.call(1, DescribeHealthRequest(), DescribeHealthResponse, 0)
+        return report.copied_partitions
+
+    cluster = with_outdated_leader()
+    if has_new_disk:
+        cluster.nodes[1].replace_disk()
+    throttle(cluster, "follower", 500)
+    start(cluster, 1)
+    assert reported() == ["t-0"]
+    cluster.wait(lambda: 1 in cluster.isr(), 120)
+    assert reported() == []
+
+
 def test_a_follower_without_room_empties_its_log_once_the_leader_has_served_all(monkeypatch):
     monkeypatch.setattr(Restore, "_require_room", no_room)
     cluster = with_outdated_leader()

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from kavka.client.admin.metadata_views import merge
 from kavka.client.admin.topics import Partition, Topic
-from kavka.client.diagnostics.checks import format_number
+from kavka.client.diagnostics.checks import format_list, format_number
 from kavka.config.profiles import PUBLIC
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
@@ -554,11 +554,33 @@ def under_replicated(cluster: Cluster) -> HealthCheck:
         outdated,
         problem=tr("Partitions with replicas that are not in sync: %(count)s", count=_count(names)),
         passed=tr("All replicas are in sync"),
-        advice=tr(
-            "A broker is down or cannot keep up with replication. Check its disk and network."
-        ),
+        advice=_replication_advice(cluster),
         state="warning",
     )
+
+
+def _replication_advice(cluster: Cluster) -> str:
+    """Name the replicas that are being copied, and the usual causes for any others."""
+    usual = tr("A broker is down or cannot keep up with replication. Check its disk and network.")
+    short = set(cluster.partitions.under_replicated)
+    copies = [
+        (node, name)
+        for node, report in cluster.known.items()
+        for name in report.copied_partitions
+        if name in short
+    ]
+    if not copies:
+        return usual
+    copied = {name for _, name in copies}
+    advice = tr(
+        "Logs are being copied to %(brokers)s: %(partitions)s. Each replica joins the ISR when its "
+        "copy ends. If that takes too long, check the replication throttles and the broker's log.",
+        brokers=name_brokers({node for node, _ in copies}),
+        partitions=format_list(sorted(copied), 5),
+    )
+    if copied == short and not cluster.down:
+        return advice
+    return tr("%(copies)s For the other replicas: %(advice)s", copies=advice, advice=usual)
 
 
 def internal_topics(cluster: Cluster) -> HealthCheck:

@@ -71,6 +71,20 @@ def test_a_leaders_lower_minimum_counts_while_replicas_are_added() -> None:
     assert not_ok(observed) == {"under_replicated": ("warning", 1)}
 
 
+@pytest.mark.parametrize(
+    ("copied", "names_copy", "blames_disk"),
+    [(["t-0", "t-1"], True, False), (["t-0"], True, True), (["t-2"], False, True)],
+)
+def test_a_copy_is_named_as_the_cause_of_a_short_isr(copied, names_copy, blames_disk) -> None:
+    reports = {3: report(3, copied_partitions=copied)}
+    for leader in (1, 2):
+        short = ShortIsr(topic="t", partition=leader - 1, leader_epoch=0, isr=[1, 2])
+        reports[leader] = report(leader, short_isrs=[short])
+    advice = assess(facts(reports)).checks.under_replicated.advice
+    assert ("copied to broker 3: t-0" in advice) == names_copy
+    assert ("disk and network" in advice) == blames_disk
+
+
 def test_the_report_of_a_deposed_leader_is_ignored() -> None:
     short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[2])
     observed = facts({**ALL, 2: report(2, short_isrs=[short])})
