@@ -26,7 +26,7 @@ from kavka.protocol.topics import GROUP_METADATA_TOPIC
 from kavka.replication.controller.channels import BrokerChannel, LocalChannel
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
-from kavka.replication.controller.producer_ids import ProducerIds
+from kavka.replication.controller.producer_ids import ProducerIds, highest_trusted_id
 from kavka.replication.inbox.controller_inbox import (
     ConfigLoadingChannel,
     DeletionSyncChannel,
@@ -139,7 +139,11 @@ class Assembly:
             controller=controller,
             controller_inbox=inbox,
             producer_ids=ProducerIds(
-                store, node_id, partial(_highest_producer_id, logs), on_reserved=note_change
+                store,
+                node_id,
+                partial(highest_trusted_id, logs),
+                on_reserved=note_change,
+                clock=self.clock if self.world.producer_ids_from_clock else None,
             ),
             logs=logs,
             capacity=capacity,
@@ -149,7 +153,7 @@ class Assembly:
         enforce_allowed_principals(broker, self.config)
         broker.groups_on_demand.start(replicas, GROUP_METADATA_TOPIC)
         if peers is None:
-            await startup.start_standalone(broker, inbox)
+            await startup.start_standalone(broker, inbox, topics)
         else:
             self.membership = self._membership(broker, fence, peers)
             await startup.join_cluster(broker, inbox, self.membership)
@@ -471,10 +475,6 @@ async def _close_store(opening: "asyncio.Future[MetadataStore]") -> None:
     except StoreError:
         return
     await store.close()
-
-
-def _highest_producer_id(logs: LogManager) -> int:
-    return max((each.producers.highest_id() for each in logs), default=-1)
 
 
 def _topic_id_on_disk(logs: LogManager, topic: str) -> bytes | None:

@@ -262,7 +262,7 @@ async def _serve(
     stop: asyncio.Event,
     held: Sequence[socket.socket],
 ) -> int:
-    server = Server(config)
+    server = Server(config, world=World(producer_ids_from_clock=True))
     try:
         console = ManagementHost(config, held)
         await console.bind()

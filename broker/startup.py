@@ -18,6 +18,7 @@ the evidence, and registers afterwards.
 import asyncio
 import contextlib
 import os
+from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -27,11 +28,14 @@ from kavka.broker.inheritance.service import InheritedSettings
 from kavka.broker.observer import noting_traffic
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
+from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.inbox.controller_inbox import DeletionSyncChannel
 from kavka.replication.membership import registration
+from kavka.replication.stale_disks.unclean_start import leave_isrs
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.znodes import TopicNode
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.meta import LogDirectoryError
@@ -46,6 +50,7 @@ log = get_logger("kavka.server")
 
 _DRAIN_SECONDS: Final = 5.0  # shutdown timeout for coroutine handlers
 _FLUSH_SECONDS: Final = 1.0  # shutdown timeout for sending the last responses
+_RECOVER: Final = "kavka cluster recover --standalone"
 
 
 def store_directory(config: "BrokerConfig", logs: LogManager) -> str:
@@ -95,7 +100,9 @@ class Startup:
             self._first_id = await first_broker(
                 self._config, self._world.disk, SessionRetryingStore(store), wait=self._has_new_disk
             )
-        if not self._config.embedded:
+        if self._config.embedded:
+            await _require_finished_recovery(store)
+        else:
             from kavka.replication.stale_disks.rollback import require_current
 
             await require_current(store, logs.directories)
@@ -105,7 +112,12 @@ class Startup:
         if node_id is None:
             reserved = self._config.get_int("reserved.broker.max.id")
             node_id = await registration.generated_broker_id(store, reserved)
-        logs.directories.claim(node_id, cluster_id)
+        try:
+            logs.directories.claim(node_id, cluster_id)
+        except LogDirectoryError as error:  # the directories belong to another cluster
+            if not self._config.embedded or logs.directories.change_count:
+                raise
+            raise LogDirectoryError(f"{error}. If {STORE_FILE} was lost, run {_RECOVER}") from None
         return cluster_id, node_id
 
     async def apply_overrides(
@@ -123,11 +135,14 @@ class Startup:
         await self._inherited.save()
         await self._overrides.renew_secrets()
 
-    async def start_standalone(self, broker: Broker, inbox: DeletionSyncChannel) -> None:
+    async def start_standalone(
+        self, broker: Broker, inbox: DeletionSyncChannel, topics: Mapping[str, TopicNode | None]
+    ) -> None:
         """Register the broker, start its controller, and accept clients."""
         directories, current = broker.logs.directories, broker.listeners.registration
-        if directories.lost_unsynced_writes:  # no other replica has the lost records
-            await _start_new_leader_epochs(broker)
+        # New records reuse the offsets of lost records. A new leader epoch lets running consumers
+        # (KIP-320) and share partitions tell them apart.
+        await leave_isrs(broker.store, broker.node_id, directories.loss, topics)
         await directories.clear_data_loss()
         await self._save_overrides()
         await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
@@ -186,16 +201,10 @@ class Startup:
         broker.network.listen(broker.dispatcher, wrap)
 
 
-async def _start_new_leader_epochs(broker: Broker) -> None:
-    """Start new leader epochs after a crash has lost records, if share groups are in use.
-
-    New records will reuse the offsets of the lost records. The higher leader epoch lets a share
-    partition tell the new records from the lost records.
-    """
-    if any(each.topic_partition.topic == SHARE_GROUP_STATE_TOPIC for each in broker.logs):
-        from kavka.replication.stale_disks.unclean_start import leave_isrs
-
-        await leave_isrs(broker.store, broker.node_id, broker.logs.directories.loss)
+async def _require_finished_recovery(store: MetadataStore) -> None:
+    """Raise LogDirectoryError if a standalone broker's metadata is only partly rebuilt."""
+    if await store.exists(znodes.RECOVERY):
+        raise LogDirectoryError(f"{_RECOVER} has not finished: run it again")
 
 
 async def _start_coordinators(broker: Broker, inbox: DeletionSyncChannel) -> None:

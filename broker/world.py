@@ -98,3 +98,8 @@ class World(NamedTuple):
 
     Test fixtures start at 0, as Kafka does, or a reset would lower the epochs of running clients.
     """
+    producer_ids_from_clock: bool = False
+    """Whether producer ids start at a value from the clock, so that a restore cannot repeat them.
+
+    ``kavka serve`` turns this on. Test brokers count from 0, so that their runs are repeatable.
+    """

@@ -1,13 +1,16 @@
 """Allocation of producer ids that are unique for the life of the cluster."""
 
 import asyncio
-from collections.abc import Callable
+import functools
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, StoreError
+from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
+from kavka.storage.log.log import Log
 
 logger = get_logger("kavka.producers")
 
@@ -15,6 +18,26 @@ BLOCK_SIZE: Final = 1000
 STORE_TIMEOUT_S: Final = 20.0
 _MAX_ID: Final = 2**63 - 1
 MAX_TRUSTED_ID: Final = 2**62  # a client can write any id to a log, and must not exhaust them
+_IDS_PER_MS: Final = 1000  # more than any cluster allocates
+_MAX_CLOCK_ID: Final = 2**52  # the year 2112; JavaScript's numbers are exact only up to 2**53
+
+
+def id_from_clock(clock: Clock) -> int:
+    """Return an id above all that were issued earlier, or 0 if the time is implausible."""
+    producer_id = clock.wall_ms() * _IDS_PER_MS
+    return producer_id if producer_id <= _MAX_CLOCK_ID else 0
+
+
+def highest_trusted_id(logs: Iterable[Log]) -> int:
+    """Return the highest producer id in ``logs`` that is below ``MAX_TRUSTED_ID``, or -1."""
+    return max(map(_highest_trusted_in, logs), default=-1)
+
+
+def _highest_trusted_in(log: Log) -> int:
+    highest = log.producers.highest_id()
+    if highest < MAX_TRUSTED_ID:  # the usual case runs no Python code for each id
+        return highest
+    return max((each for each in log.producers.ids() if each < MAX_TRUSTED_ID), default=-1)
 
 
 class ProducerIds:
@@ -27,6 +50,9 @@ class ProducerIds:
     starts above that id. This matters for logs copied from another cluster. If a new producer got
     an id that already occurs in those logs, the producer's first batches would be dropped as
     duplicates. ``on_reserved`` is called after each new block.
+
+    A restore rolls back the store and the logs, while running producers keep their ids. It does not
+    roll back the time, so with a ``clock``, no block starts below :func:`id_from_clock`.
     """
 
     def __init__(
@@ -35,11 +61,13 @@ class ProducerIds:
         node_id: int,
         highest_known: Callable[[], int] = lambda: -1,
         on_reserved: Callable[[], None] = lambda: None,
+        clock: Clock | None = None,
     ) -> None:
         self._store = store
         self._node_id = node_id
         self._on_reserved = on_reserved
-        self._highest_known: Callable[[], int] | None = highest_known
+        self._clock = clock
+        self._highest_known = functools.cache(highest_known)  # later ids all come from the store
         self._next = 0
         self._end = 0  # the exclusive end of the current block
         self._reserving = asyncio.Lock()
@@ -62,11 +90,10 @@ class ProducerIds:
         return producer_id
 
     async def _reserve(self) -> None:
-        lowest = 0
-        if self._highest_known is not None:  # only once: later ids all come from the store
-            known = self._highest_known()
-            self._highest_known = None
-            lowest = known + 1 if known < MAX_TRUSTED_ID else 0
+        known = self._highest_known()
+        lowest = known + 1 if known < MAX_TRUSTED_ID else 0
+        if self._clock is not None:
+            lowest = max(lowest, id_from_clock(self._clock))
         while True:
             try:
                 try:

@@ -5,12 +5,15 @@ import shutil
 from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, ShareConsumer, TopicPartition
 
 from kavka.replication import znodes
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
-from tests.support.broker_process import running_broker, wait_for
+from kavka.storage.directories import meta
+from kavka.storage.fs import FileSystem
+from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.cli import run
 from tests.support.logs import batch, records
 from tests.support.wire import WireClient
 
@@ -99,3 +102,95 @@ def test_a_topic_with_an_invalid_config_gets_no_default_retention(data):
     with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
         await_retention_check(client)
         assert values(client, "t") == [b"old"]
+
+
+def recover(data, *options):
+    return run("cluster", "recover", "--standalone", "--set", f"log.dirs={data}", *options)
+
+
+def refusal_to_start(data):
+    broker = BrokerProcess(data)
+    with pytest.raises(AssertionError, match="did not become ready"):
+        broker.start()
+    broker.kill()
+    return broker.log().splitlines()[-1]
+
+
+def work_until(broker, marker):
+    """Write ``marker`` until the share group gets it, and return all that the group got."""
+    received = []
+    worker = ShareConsumer({"bootstrap.servers": broker.bootstrap, "group.id": "workers"})
+
+    def has_marker():
+        client.produce("t", bytes(batch(marker)[1]))
+        received.extend(each.value().decode() for each in worker.poll(0.2))
+        return marker in received
+
+    with closing(worker), WireClient(broker.port) as client:
+        worker.subscribe(["t"])
+        wait_for(marker, has_marker)
+        worker.commit_sync()
+    return received
+
+
+def test_a_recovery_keeps_old_records_and_a_share_groups_backlog(data):
+    settings = SETTINGS | {
+        "offsets.topic.num.partitions": "2",
+        "share.coordinator.state.topic.num.partitions": "2",
+        "group.share.heartbeat.interval.ms": "1000",
+    }
+    del settings["cluster.id"]
+    with running_broker(data, settings) as broker, WireClient(broker.port) as client:
+        client.create_topics("unwritten", partitions=2)
+        work_until(broker, "first")
+        client.produce("t", bytes(batch("waiting")[1]))
+    (data / "metadata.db").unlink()
+    assert "run kavka cluster recover --standalone" in refusal_to_start(data)
+    assert "Rebuilt topic unwritten: partitions 2" in recover(data).stdout
+    with running_broker(data, settings) as broker, WireClient(broker.port) as client:
+        await_retention_check(client)
+        assert values(client, "t")[0] == b"old"
+        assert set(work_until(broker, "last")) - {"first"} == {"waiting", "last"}
+        client.produce("unwritten", bytes(batch("new")[1]))
+        assert values(client, "unwritten") == [b"new"]
+
+
+def test_a_recovery_brings_back_a_topic_that_was_recreated_too_early(data):
+    (data / "metadata.db").unlink()
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        client.create_topics("t", partitions=2)
+        client.produce("t", bytes(batch("new")[1]), partition=1)
+    stray = next(data.glob("t-0.*-stray"))
+    assert f"Left out {stray}" in recover(data).stdout
+    shutil.rmtree(data / "t-0")
+    stray.rename(data / "t-0")
+    assert "t-0 belong to an earlier topic" in recover(data).stderr
+    shutil.rmtree(data / "t-1")
+    assert recover(data).returncode == 0
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        assert values(client, "t") == [b"old"]
+
+
+def test_a_broker_waits_for_an_interrupted_recovery(data, monkeypatch):
+    def fail(*_):
+        raise OSError("interrupted")
+
+    (data / "metadata.db").unlink()
+    with monkeypatch.context() as fault:
+        fault.setattr(znodes, "encode_producer_id_block", fail)
+        assert "interrupted" in recover(data).stderr
+    assert "has not finished" in refusal_to_start(data)
+    assert recover(data).returncode == 0
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        assert values(client, "t") == [b"old"]
+
+
+def test_a_recovery_refuses_a_running_broker_and_a_member_of_a_cluster(data):
+    with running_broker(data, SETTINGS):
+        assert "is using the log directory" in recover(data).stderr
+    (data / "metadata.db").unlink()
+    assert "either" in recover(data, "--brokers", "1").stderr
+    assert "is set" in recover(data, "--set", f"zookeeper.connect=127.0.0.1:{free_port()}").stderr
+    meta.write_change_count(FileSystem(), str(data), meta.read_meta(FileSystem(), str(data)), 1)
+    assert "has run with ZooKeeper" in recover(data).stderr
+    assert not (data / "metadata.db").exists()

@@ -1,4 +1,4 @@
-"""The steps of a recovery that read and write ZooKeeper.
+"""The steps of a recovery that read and write the metadata store.
 
 The brokers' disks are on different machines, so each survey is first stored under
 ``/kavka/recovery``. While that znode exists, no broker starts. The run that stores the last survey
@@ -15,7 +15,7 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from typing import Final
 
 from kavka.broker.cluster.recovery.plan import (
@@ -37,6 +37,7 @@ from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.broker.coordination import internal_topics
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import LONG_MAX
+from kavka.config.volumes import STORE_FILE
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.messages.k30012_append_schemas import TOPIC_CONFIGS as SCHEMAS_CONFIGS
@@ -44,6 +45,7 @@ from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication import znodes
 from kavka.replication.controller.elections import NO_LEADER
 from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
@@ -56,7 +58,7 @@ from kavka.storage.directories.meta import LogDirectoryError
 _PART_BYTES: Final = 100_000  # below the lowest zookeeper.max.request.bytes
 _POLL_SECONDS: Final = 0.2
 _GRACE_SECONDS: Final = 2.0  # time beyond the session timeout for ZooKeeper to expire a session
-_PRODUCER_IDS_PER_MS: Final = 1000  # more than any cluster allocates
+_UNFINISHED: Final = "kavka cluster recover has not finished"
 
 _KEEP_RECORDS: Final = {
     "retention.ms": "-1",
@@ -86,7 +88,7 @@ async def recover_broker(
     ``brokers`` are all brokers whose disks take part. ``say`` gets the lines of output.
     """
     async with surveyed(config, world, open_store) as (survey, store):
-        await _Recovery(store, config, world.clock, brokers, say).run(survey)
+        await Recovery(store, config, world.clock, brokers, say).run(survey)
 
 
 @asynccontextmanager
@@ -96,18 +98,25 @@ async def surveyed(
     open_store: Callable[[BrokerConfig], Awaitable[MetadataStore]],
 ) -> AsyncIterator[tuple[Survey, MetadataStore]]:
     """Survey a stopped broker's disks and open its ZooKeeper. Errors become RecoveryError."""
-    try:
+    with as_recovery_errors():
         survey = await survey_disks(config, world)
         store = await open_store(config)
         try:
             yield survey, store
         finally:
             await store.close()
+
+
+@contextmanager
+def as_recovery_errors() -> Iterator[None]:
+    """Turn the errors of the disks and the metadata store into RecoveryError."""
+    try:
+        yield
     except (LogDirectoryError, StoreError, KafkaError, OSError) as error:
         raise RecoveryError(str(error)) from error
 
 
-class _Recovery:
+class Recovery:
     """One run of the recovery. Its methods raise RecoveryError and StoreError."""
 
     def __init__(
@@ -130,9 +139,9 @@ class _Recovery:
             raise RecoveryError(
                 f"These are the disks of broker {survey.broker_id}: add it to --brokers"
             )
-        await self._require_own_zookeeper(survey.cluster_id)
+        await self._require_own_store(survey.cluster_id, "ZooKeeper", "check zookeeper.connect")
         await self._wait_until_brokers_are_gone()
-        await rollback.demand_recovery(self._store, "kavka cluster recover has not finished")
+        await rollback.demand_recovery(self._store, _UNFINISHED)
         await self._store_survey(survey)
         self._say(f"Read {len(survey.copies)} logs of broker {survey.broker_id}.")
         surveys = await self._stored_surveys()
@@ -146,21 +155,29 @@ class _Recovery:
                 f"Broker {_listed(others)} belongs to another cluster than broker "
                 f"{survey.broker_id}: delete the znode {znodes.RECOVERY} and start again without it"
             )
-        await self._rebuild(survey.cluster_id, list(surveys.values()))
+        await self._rebuild_cluster(survey.cluster_id, list(surveys.values()))
+
+    async def run_standalone(self, survey: Survey) -> None:
+        """Rebuild the metadata of a standalone broker, whose disks are never behind it."""
+        advice = "check log.dirs, or move that file away"
+        await self._require_own_store(survey.cluster_id, STORE_FILE, advice)
+        await rollback.demand_recovery(self._store, _UNFINISHED)
+        plan = await self._rebuild([survey], ahead=self._brokers)
+        await self._finish(survey.cluster_id, plan)
 
     # -- safety checks ------------------------------------------------------------------------
 
-    async def _require_own_zookeeper(self, cluster_id: str) -> None:
-        """Reject another cluster's ZooKeeper, unless it has no topics.
+    async def _require_own_store(self, cluster_id: str, name: str, advice: str) -> None:
+        """Reject another cluster's metadata store, unless it has no topics.
 
         An empty cluster is what a broker with a new disk, or an older release, leaves in a wiped
-        ZooKeeper.
+        ZooKeeper. A standalone broker leaves one when it tries to start without its file.
         """
         found = await rollback.stored_cluster_id(self._store)
         if found not in (None, cluster_id) and await self._children(znodes.TOPICS):
             raise RecoveryError(
-                f"ZooKeeper holds topics of cluster {found}, but the disks belong to cluster "
-                f"{cluster_id}: check zookeeper.connect"
+                f"{name} holds topics of cluster {found}, but the disks belong to cluster "
+                f"{cluster_id}: {advice}"
             )
 
     async def _wait_until_brokers_are_gone(self) -> None:
@@ -199,12 +216,29 @@ class _Recovery:
 
     # -- rebuilding ---------------------------------------------------------------------------
 
-    async def _rebuild(self, cluster_id: str, surveys: Sequence[Survey]) -> None:
+    async def _rebuild_cluster(self, cluster_id: str, surveys: Sequence[Survey]) -> None:
         store = self._store
-        was_wiped = await rollback.stored_cluster_id(store) != cluster_id
-        await registration.prepare_store(store)
         counts = {id_: await rollback.stored_count(store, id_) for id_ in self._brokers}
         ahead = {each.broker_id for each in surveys if each.change_count > counts[each.broker_id]}
+        plan = await self._rebuild(surveys, ahead)
+        await self._write_diverged(plan)
+        for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
+            await self._delete_tree(znodes.log_dirs_path(broker_id))
+        nodes = [
+            (
+                znodes.change_count_path(each.broker_id),
+                znodes.encode_change_count(
+                    cluster_id, max(each.change_count, counts[each.broker_id])
+                ),
+            )
+            for each in surveys
+        ]
+        await write_nodes(store, [*nodes, (znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
+        await self._finish(cluster_id, plan)
+
+    async def _rebuild(self, surveys: Sequence[Survey], ahead: Collection[int]) -> Plan:
+        """Write the topics, the settings that protect their records, and the counters of ids."""
+        await registration.prepare_store(self._store)
         plan = plan_recovery(surveys, await self._stored_topics(), ahead)
         await self._cancel_pending_work()
         for name in plan.dropped:
@@ -229,28 +263,20 @@ class _Recovery:
                 self._say(line)
             await self._write_topic(name, topic, controller_epoch, configs)
         await self._write_brokers(broker_configs, safeguards)
-        await self._write_diverged(plan)
         await self._skip_used_ids(surveys)
-        for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
-            await self._delete_tree(znodes.log_dirs_path(broker_id))
+        return plan
+
+    async def _finish(self, cluster_id: str, plan: Plan) -> None:
+        """Let the brokers start, and say what is left to do."""
+        was_wiped = await rollback.stored_cluster_id(self._store) != cluster_id
         nodes = [
-            (
-                znodes.change_count_path(each.broker_id),
-                znodes.encode_change_count(
-                    cluster_id, max(each.change_count, counts[each.broker_id])
-                ),
-            )
-            for each in surveys
-        ]
-        nodes += [
-            (znodes.RECOVERED, znodes.encode_brokers(self._brokers)),
             (znodes.CLUSTER_ID.rpartition("/")[0], b""),
             (znodes.CLUSTER_ID, znodes.encode_cluster_id(cluster_id)),
         ]
-        await write_nodes(store, nodes)
+        await write_nodes(self._store, nodes)
         await self._delete_tree(znodes.WITNESSES)
         await self._delete_tree(znodes.RECOVERY)
-        for line in _summary(len(plan.topics), was_wiped):
+        for line in _summary(len(plan.topics), was_wiped, is_standalone=self._config.embedded):
             self._say(line)
 
     async def _stored_topics(self) -> dict[str, StoredTopic]:
@@ -382,7 +408,7 @@ class _Recovery:
         """
         block = await self._data(znodes.PRODUCER_ID_BLOCK)
         last = max(
-            self._clock.wall_ms() * _PRODUCER_IDS_PER_MS,
+            id_from_clock(self._clock),
             znodes.decode_producer_id_block(block) if block else -1,
             *(each.highest_producer_id for each in surveys),
         )
@@ -422,18 +448,24 @@ def _listed(numbers: Collection[int]) -> str:
     return ", ".join(map(str, sorted(numbers)))
 
 
-def _summary(topics: int, was_wiped: bool) -> Iterator[str]:
-    yield f"Recovered {topics} topics. Start the brokers."
+def _summary(topics: int, was_wiped: bool, *, is_standalone: bool) -> Iterator[str]:
+    yield f"Recovered {topics} topics. Start the {'broker' if is_standalone else 'brokers'}."
     yield (
         "Not recovered: topic and broker configs, group configs, users, ACLs, quotas, delegation "
         "tokens and the console's settings. "
         f"They are {'gone' if was_wiped else 'as in the backup'}."
     )
-    yield (
-        "The exceptions are named above: since 0.8.0, brokers save their access and encryption "
-        "settings on their disks. Keep clients away until you have checked those, the users and "
-        "the ACLs."
-    )
+    if is_standalone:
+        yield (
+            "That includes the listeners' allowed users and addresses, unless they are in the "
+            "broker's file. Keep clients away until you have checked those, the users and the ACLs."
+        )
+    else:
+        yield (
+            "The exceptions are named above: since 0.8.0, brokers save their access and encryption "
+            "settings on their disks. Keep clients away until you have checked those, the users "
+            "and the ACLs."
+        )
     yield (
         "So that no records are deleted, topics now have "
         f"{', '.join(f'{key}={value}' for key, value in _KEEP_RECORDS.items())}, and compacted "

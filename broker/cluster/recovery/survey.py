@@ -14,7 +14,7 @@ from kavka.config import topic as topic_settings
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.records.batch import read_header
 from kavka.replication import znodes
-from kavka.replication.controller.producer_ids import MAX_TRUSTED_ID
+from kavka.replication.controller.producer_ids import highest_trusted_id
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.directories.meta import LogDirectoryError
@@ -124,16 +124,16 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
     directories = logs.directories
     owner = directories.owner
     if owner is None or owner.cluster_id is None:
-        raise LogDirectoryError(
-            f"{', '.join(each.path for each in directories)} holds no data of a cluster: check "
-            "log.dirs, or leave a broker that has lost its disks out of --brokers"
-        )
+        paths = ", ".join(each.path for each in directories)
+        advice = "check log.dirs"
+        if not config.embedded:
+            advice += ", or leave a broker that has lost its disks out of --brokers"
+        raise LogDirectoryError(f"{paths} holds no data of a cluster: {advice}")
     directories.claim(owner.broker_id, owner.cluster_id)
     keep_all = topic_settings.resolve({"retention.ms": "-1", "retention.bytes": "-1"}, config)
     await logs.start(lambda topic: keep_all)
     if reasons := directories.offline_reasons():
         raise LogDirectoryError(f"{reasons}; repair it, or remove it from log.dirs")
-    producer_ids = (producer_id for each in logs for producer_id in each.producers.ids())
     encrypted = {each.topic_partition.topic for each in logs if _ends_encrypted(each)}
     saved = read_rules(directories, fs)
     has_key = len(logs.key_manager.keys) > 0
@@ -144,7 +144,7 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
         owner.broker_id,
         owner.cluster_id,
         directories.change_count,
-        max((each for each in producer_ids if each < MAX_TRUSTED_ID), default=-1),
+        highest_trusted_id(logs),
         tuple(_describe(each, owner.broker_id, fs) for each in logs),
         deletes_when_full=config.get_str("capacity.policy") == "time_base",
         has_key=has_key,

@@ -1,4 +1,4 @@
-"""The commands for disks that are ahead of ZooKeeper: ``kavka cluster recover`` and ``rejoin``."""
+"""The commands for disks that are ahead of the metadata: ``cluster recover`` and ``rejoin``."""
 
 import asyncio
 import os
@@ -13,7 +13,9 @@ from kavka.config import load
 from kavka.config.broker import BrokerConfig
 
 
-def _broker_ids(context: click.Context, parameter: click.Parameter, text: str) -> set[int]:
+def _broker_ids(context: click.Context, parameter: click.Parameter, text: str | None) -> set[int]:
+    if text is None:
+        return set()
     words = [word.strip() for word in text.split(",")]
     if not all(word.isascii() and word.isdigit() for word in words):
         raise click.BadParameter("must be broker ids separated by commas, such as 1,2,3")
@@ -36,30 +38,40 @@ _set_option = click.option(
 @click.option(
     "--brokers",
     metavar="IDS",
-    required=True,
     callback=_broker_ids,
-    help="The ids of all brokers that still have their data, such as 1,2,3.",
+    help="The ids of all brokers that still have their data, such as 1,2,3. Required for a "
+    "cluster.",
 )
+@click.option("--standalone", is_flag=True, help="Rebuild a standalone broker's metadata.db.")
 @_config_option
 @_set_option
-def recover(brokers: set[int], path: str | None, assignments: tuple[str, ...]) -> int:
-    """Rebuild a wiped or outdated ZooKeeper from the disks.
+def recover(
+    brokers: set[int], standalone: bool, path: str | None, assignments: tuple[str, ...]
+) -> int:
+    """Rebuild a lost or outdated ZooKeeper or metadata.db from the disks.
 
     Stop all brokers. Then run this command for each of them, on its machine and with its settings.
-    The last run rebuilds the topics, replicas and leader epochs; until then no broker starts.
+    The last run rebuilds the topics, replicas and leader epochs; until then no broker starts. Topics
+    keep their ids, so all groups keep their positions.
 
     No record is deleted: retention and capacity.policy=time_base are switched off. Encrypted
-    topics stay encrypted, and listeners keep their access rules. Other configs, users, ACLs and
-    quotas are not on the brokers' disks, so they cannot be recovered.
+    topics stay encrypted, and a cluster's listeners keep their access rules. Other configs, users,
+    ACLs and quotas are not on the brokers' disks, so they cannot be recovered.
     """
     from kavka.broker.cluster.recovery.rebuild import RecoveryError, recover_broker
+    from kavka.broker.cluster.recovery.standalone import recover_standalone
     from kavka.broker.cluster.zookeeper import open_store
     from kavka.broker.world import World
 
-    config = _broker_config(path, assignments)
+    if bool(brokers) == standalone:
+        raise click.UsageError("Pass either --brokers or --standalone")
+    config = _broker_config(path, assignments, is_standalone=standalone)
     try:
-        _require_further_brokers(config, brokers)
-        asyncio.run(recover_broker(config, World(), open_store, brokers, say=click.echo))
+        if standalone:
+            asyncio.run(recover_standalone(config, World(), say=click.echo))
+        else:
+            _require_further_brokers(config, brokers)
+            asyncio.run(recover_broker(config, World(), open_store, brokers, say=click.echo))
     except (RecoveryError, OSError) as error:
         raise click.ClickException(str(error)) from None
     return 0
@@ -108,13 +120,17 @@ def rejoin(path: str | None, assignments: tuple[str, ...]) -> int:
     return 0
 
 
-def _broker_config(path: str | None, assignments: tuple[str, ...]) -> BrokerConfig:
+def _broker_config(
+    path: str | None, assignments: tuple[str, ...], *, is_standalone: bool = False
+) -> BrokerConfig:
     require_local_choice(path, assignments)
     for assignment in assignments:
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")
     config = load.read(path, os.environ, assignments).config
-    if config.embedded:
+    if is_standalone and not config.embedded:
+        raise click.ClickException("zookeeper.connect is set: pass --brokers, not --standalone")
+    if config.embedded and not is_standalone:
         raise click.ClickException(
             "zookeeper.connect is not set: pass the settings of a broker of the cluster in --config"
         )
