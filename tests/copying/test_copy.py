@@ -125,6 +125,23 @@ def test_a_target_that_a_producer_wrote_to_is_left_alone(
     assert "are the same" in refusal(old, old, "--topic", topic, "--as", "other")
 
 
+@pytest.mark.parametrize("partitions", [1, 2])
+def test_a_restore_names_the_way_past_a_topic_that_a_producer_created(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path, partitions: int
+) -> None:
+    fill(old, topic)
+    copy(old, tmp_path, "--topic", topic)
+    assert "topics delete" not in refusal(tmp_path, old), "this is the original topic"
+    create(new, topic, partitions=partitions)
+    send(producer(new), topic, [1], partition=0)
+    message = refusal(tmp_path, new)
+    assert "A running producer may have created the topic" in message
+    assert "kavka topics delete" in message
+    must(new, f"topics delete {topic}")
+    copy(tmp_path, new)
+    assert read(new, topic) == read(old, topic)
+
+
 def test_a_recreated_source_is_refused(
     old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
 ) -> None:

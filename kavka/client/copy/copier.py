@@ -34,7 +34,7 @@ from kavka.client.copy.model import (
     now_ms,
     or_raise,
 )
-from kavka.client.copy.partition import Pair, Replica
+from kavka.client.copy.partition import Pair, Replica, WrittenByProducer
 from kavka.client.copy.report import Report, TopicReport
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
@@ -293,7 +293,7 @@ class Copier:
         count = len(topic.partitions)
         extents = dict(enumerate(found.partitions if found else ()))
         if len(extents) > count or (is_verifying and len(extents) < count):
-            advice = "" if is_verifying else self._advice(name)
+            advice = "" if is_verifying else self._advice_for_taken_name(name, topic)
             problem = f"the source has {count} partitions, and the target {len(extents)}"
             raise Diverged(f"{problem}. {advice}".rstrip())
         pairs = []
@@ -419,6 +419,19 @@ class Copier:
             return "Two registries cannot be merged: leave it out with --exclude-topic"
         return "Leave it out with --exclude-topic, or copy it under another name with --as"
 
+    def _advice_for_taken_name(self, name: str, topic: TopicState) -> str:
+        """Return what to do about a topic of the target that a client may have created."""
+        is_restore = self._source.is_backup and not self._target.is_backup
+        is_original = self._target.described_ids.get(name) == topic.topic_id
+        if not is_restore or is_original or self._options.new_name or name == SCHEMAS_TOPIC:
+            return self._advice(name)
+        return (
+            "A running producer may have created the topic, or written to it, before it was "
+            "restored. If so, stop its clients, save its new records with kavka export, delete it "
+            "with kavka topics delete, and restore again. To keep the target's topic, use "
+            "--exclude-topic or --as"
+        )
+
     def _state_of(self, pair: Pair, end: int) -> tuple[int, str | None, int]:
         """Return what must stay the same if a copy that ends at ``end`` is to need no new check."""
         return pair.topic.origin, self._target.described_ids.get(pair.target.tp.topic), end
@@ -435,7 +448,10 @@ class Copier:
         try:
             last = await pair.require_continuable(now_ms())
         except CopyError as error:
-            advice = self._advice(tp.topic)
+            if isinstance(error, WrittenByProducer):
+                advice = self._advice_for_taken_name(tp.topic, pair.topic)
+            else:
+                advice = self._advice(tp.topic)
             raise type(error)(f"in partition {tp.partition}, {error}. {advice}") from None
         if (
             ours.start > theirs.start

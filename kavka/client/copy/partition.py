@@ -40,6 +40,10 @@ _Unmatched = dict[int, tuple[int, str]]
 """By the hash of its key: the offset of a record that one side lacks, and that side."""
 
 
+class WrittenByProducer(Diverged):
+    """The target holds records that no copy wrote."""
+
+
 @dataclass
 class Replica:
     """A partition on one side."""
@@ -115,7 +119,7 @@ class Pair:
         """
         ours, theirs = self.source.extent, self.target.extent
         if theirs.stable < theirs.end:
-            raise Diverged(_FOREIGN)
+            raise WrittenByProducer(_FOREIGN)
         last = await self._last_copied()
         if theirs.end > ours.stable:
             raise Diverged(
@@ -159,7 +163,7 @@ class Pair:
             if header is None and (offset < self.target.extent.end or self.target.side.is_backup):
                 break  # compaction has removed the batch, or a backup has none there
             if header is None or origin_in(header) is None:
-                raise Diverged(_FOREIGN)
+                raise WrittenByProducer(_FOREIGN)
             if origin_in(header) != self.topic.origin:
                 raise Diverged("the source was recreated, or the target is another topic's copy")
             if header.records_count and not header.is_control:
