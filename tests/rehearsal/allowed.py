@@ -53,6 +53,12 @@ ALLOWED = [
         "AUTHORIZATION|AUTHENTICATION",
         "cluster-recovery.md#recover-zookeepers-data",
     ),
+    Allowed(
+        "recover-lost-metadata",
+        "writes|groups",
+        "AUTHORIZATION|AUTHENTICATION",
+        "operations.md#lost-metadata",
+    ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 

@@ -37,6 +37,7 @@ class Check:
         site = self._site
         parts = {"metadata": self._metadata, "records": self._records, "settings": self._settings}
         parts |= {name: functools.partial(f.check, site) for name, f in site.features.items()}
+        parts["leftovers"] = site.leftover_logs
         parts["doctor"] = self._doctor
         found = {kind: self._run(step, kind, part) for kind, part in parts.items()}
         started = time.monotonic()

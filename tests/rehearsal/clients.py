@@ -150,6 +150,12 @@ class Application:
     def assert_working(self) -> None:
         assert self.has_worked, f"{self.name} does not get to work"
 
+    def pause(self) -> None:
+        """Write no more until the next :meth:`start`."""
+
+    def drain(self) -> None:
+        """Catch up with the paused producers, and report what is missing."""
+
     def stop(self) -> None:
         self.stopping.set()
         if self._thread:
@@ -288,8 +294,6 @@ class Load:
 
     def __init__(self, applications: list[Application]) -> None:
         self._all = applications
-        self._members = [each for each in applications if isinstance(each, Member)]
-        self._writers = [each for each in applications if isinstance(each, Writer)]
 
     def start(self) -> None:
         """Start the applications, and wait until each has handled a record."""
@@ -301,9 +305,9 @@ class Load:
     def pause(self) -> None:
         """Pause the producers after one more write, and wait until the groups have caught up."""
         self.start()
-        for each in self._writers:
+        for each in self._all:
             each.pause()
-        for each in self._members:
+        for each in self._all:
             each.drain()
 
     def stop(self) -> None:
@@ -314,7 +318,7 @@ class Load:
 
     def stop_workers(self) -> None:
         """Stop the share groups' members until the next :meth:`start`."""
-        for each in self._members:
+        for each in self._all:
             if isinstance(each, Worker):
                 each.stop()
 

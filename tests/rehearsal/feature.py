@@ -19,7 +19,7 @@ class Feature:
     is_shape: ClassVar[bool] = False
     """Whether it only says how the site starts, so that ``all`` leaves it out."""
     chance: ClassVar[float] = 0.8
-    """The share of seeds that use the feature."""
+    """The share of seeds that use the feature. With 0, even ``all`` leaves it out."""
     homes: ClassVar[tuple[str, ...]] = ("",)
     """Where its rules can be set: ``file``, ``broker``, ``cluster``, ``topic``, or its own ways."""
     reaches_further_brokers: ClassVar[bool] = False
@@ -69,7 +69,7 @@ class Feature:
         return ()
 
     def use(self, site: Site) -> None:
-        """Make a small change, after every step."""
+        """Make a small change, after every step has been checked."""
 
     def check(self, site: Site) -> Iterable[str]:
         """Yield what is wrong with the feature's effect. This may be repeated."""

@@ -13,6 +13,10 @@ from tests.rehearsal import clients
 from tests.rehearsal.clients import Sender, settings_of
 from tests.rehearsal.feature import FEATURES, Feature
 from tests.rehearsal.model import DAY_MS, Topic
+from tests.rehearsal.open_clients.application import FleetApplication
+from tests.rehearsal.open_clients.client import PARTITIONS
+from tests.rehearsal.open_clients.driver import TOPIC
+from tests.rehearsal.open_clients.fleet import SHARE_GROUPS
 from tests.rehearsal.site import Site, eventually
 
 __all__ = ["FEATURES"]
@@ -436,6 +440,22 @@ class DeadLetters(Feature, name="dead-letters"):
         rejected = filter(clients.is_rejected, orders.acknowledged())
         if missing := [each for each in rejected if orders.contents[each][1] not in letters]:
             yield f"{len(missing)} rejected records have no letter"
+
+
+class OpenClients(Feature, name="open-clients"):
+    """Producers, consumers and admin clients of four libraries. They need about 2 GB of memory."""
+
+    chance = 0
+
+    def configure(self, site):
+        for name in SHARE_GROUPS:
+            site.alter(f"--group {name}", {"share.auto.offset.reset": "earliest"})
+
+    def populate(self, site):
+        site.create_topic(Topic(TOPIC, PARTITIONS, is_modelled=False))
+
+    def applications(self, site):
+        yield FleetApplication(site, site.topics[TOPIC])
 
 
 # -- the console and the registry ---------------------------------------------------------------

@@ -22,7 +22,7 @@ class Topic:
     config: dict[str, str] = field(default_factory=dict)
     start_offset: int = 0
     is_modelled: bool = True
-    """False if the brokers write the records."""
+    """False if the records have no history here, as when the brokers write them."""
     follows_rules: bool = True
     """Whether the topic has the configs that features set on each topic."""
     recorder: Recorder = field(default_factory=Recorder)

@@ -61,7 +61,7 @@ def choose_features(plan: Plan) -> dict[str, str]:
         home = chance.choice(feature.homes)
         is_wanted = chance.random() < feature.chance
         if "all" in named:
-            is_wanted = not feature.is_shape
+            is_wanted = feature.chance > 0 and not feature.is_shape
         elif "only" in named:
             is_wanted = feature.chance == 1
         fits = chosen.keys() >= set(feature.needs) and chosen.keys().isdisjoint(feature.excludes)
@@ -134,7 +134,10 @@ def _run_steps(plan: Plan, site: Site, load: Load) -> Result:
             _attempt(site, functools.partial(STEPS[name].run, site, load))
         label = f"{name}!" if site.was_interrupted else name
         can_go_on = can_go_on and _attempt(site, lambda: _settle(site, load))
-        violations = check.after(name) if can_go_on else check.during(name)
+        # Using the features replaces some topics, so the step's effect on those is judged first.
+        violations = check.after(name) if can_go_on and name != "set-up" else []
+        can_go_on = can_go_on and _attempt(site, lambda: _use_features(site))
+        violations += check.after(name) if can_go_on else check.during(name)
         _print(label, time.monotonic() - started, violations)
         result.steps.append(label)
         result.violations += [(label, each) for each in violations]
@@ -147,6 +150,9 @@ def _settle(site: Site, load: Load) -> None:
     assert site.brokers, "no broker is running"
     site.await_in_sync()
     load.pause()
+
+
+def _use_features(site: Site) -> None:
     for feature in site.features.values():
         feature.use(site)
 

@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import random
+import re
 import shlex
 import signal
 import socket
@@ -80,6 +81,16 @@ def jaas(user: str, password: str) -> str:
 
 def properties(settings: dict[str, Any]) -> str:
     return "".join(f"{name}={value}\n" for name, value in settings.items())
+
+
+def logs_in(directory: Path) -> list[Partition]:
+    """Return the partitions in a log directory, without the deleted and the set-aside logs."""
+    names = (re.fullmatch(r"(.+)-(\d+)", each.name) for each in directory.glob("*/"))
+    return sorted((each[1], int(each[2])) for each in names if each)
+
+
+def _broker_id_of(directory: Path) -> int:
+    return int(re.search(r"broker\.id=(\d+)", (directory / "meta.properties").read_text())[1])
 
 
 class Site(ABC):
@@ -325,6 +336,25 @@ class Site(ABC):
     def sizes(self, broker: Broker) -> dict[Partition, int]:
         with self.probe(broker.address) as probe:
             return probe.sizes()
+
+    def leftover_logs(self) -> Iterator[str]:
+        """Describe the logs on the disks of brokers to which their partitions are not assigned."""
+        assignment = self.assignment()
+        further = [each for disk in self.log_dirs for each in disk.glob(".brokers/[0-9]*")]
+        for directory in (*self.log_dirs, *further):
+            for topic, index in logs_in(directory):
+                owner = _broker_id_of(directory)
+                if owner not in assignment.get((topic, index), ()):
+                    yield f"broker {owner} keeps a log of {topic}-{index}"
+
+    def await_no_leftovers(self) -> None:
+        """Judge a move or deletion now, because a restart or the next move would clean up."""
+
+        def assert_none() -> None:
+            left = list(self.leftover_logs())
+            assert not left, left
+
+        eventually(assert_none)
 
     def assert_in_sync(self) -> None:
         expected = {each.id for each in self.brokers}

@@ -42,6 +42,8 @@ FOR_OTHER_SITES = {
     "expand-instance",
     "extend-instance",
     "restart-instance",
+    "recover-lost-metadata",
+    "rejoin",  # needs room on the disks
     "retire-disk",  # a seed may retire the machine with the added disk first
     "hand-to-kafka-and-take-over",
 }

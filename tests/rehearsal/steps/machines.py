@@ -4,7 +4,7 @@ import re
 
 from tests.rehearsal.cluster import Cluster, Machine, wipe
 from tests.rehearsal.instance import BROKERS_MAX
-from tests.rehearsal.site import eventually
+from tests.rehearsal.site import eventually, logs_in
 from tests.rehearsal.step import by_hand, has, replicated, standalone, step
 from tests.rehearsal.steps.partitions import execute, move_all_to, replicate_all, spread
 
@@ -33,6 +33,19 @@ def roll_back(site, load):
 @step("cluster-maintenance.md#rolling-restart", by_hand)
 def restart(site, load):
     site.restart()
+
+
+@step("operations.md#crashes", by_hand)
+def crash(site, load):
+    """Kill the controller's machine. At its start, it must assume a power loss."""
+    controller = site.metadata().controller_id
+    machine = next(each for each in site.machines if controller in each.broker_ids)
+    site.is_interruption_due = True
+    site.stop(machine)
+    for disk in machine.disks:
+        for marker in disk.rglob(".kavka_boot"):
+            marker.write_text("an earlier boot")
+    site.start(machine)
 
 
 def _join(site: Cluster, count: int) -> None:
@@ -129,6 +142,9 @@ def retire_disk(site, load):
     machine = next(each for each in site.machines if len(each.disks) > 1)
     _move_to_disk(site, machine, lambda partition: 0)
     site.stop(machine)
+    # Replication would replace a log that the move has left behind.
+    left = [log for each in machine.broker_ids for log in logs_in(machine.log_dirs_of(each)[-1])]
+    assert not left, f"the retired disk still has {left}"
     machine.disks.pop()
     site.start(machine)
 

@@ -41,9 +41,11 @@ def execute(site: Site, partitions: list[dict]) -> None:
             site.kavka(f"reassign --cancel {option}")
             site.was_interrupted = True
             site.await_in_sync()
+            site.await_no_leftovers()
         site.kavka(f"reassign --execute {option} {throttle}")
         site.lengthy(f"reassign verify {option} --wait {site.connection()}")
     site.await_in_sync()
+    site.await_no_leftovers()
 
 
 def move_all_to(site: Site, broker_ids: list[int]) -> None:
@@ -55,6 +57,7 @@ def move_all_to(site: Site, broker_ids: list[int]) -> None:
     with throttled(site) as throttle:
         options = f"--reassignment-json-file {plan} {throttle} {site.connection()}"
         site.lengthy(f"reassign --execute --wait {options}")
+    site.await_no_leftovers()
 
 
 def spread(site: Site) -> None:

@@ -1,5 +1,6 @@
 """Procedures that back up, restore and repair."""
 
+import functools
 import re
 import shutil
 import subprocess
@@ -8,8 +9,9 @@ from pathlib import Path
 
 from tests.rehearsal.cluster import Cluster, wipe
 from tests.rehearsal.feature import Feature
+from tests.rehearsal.probe import TOPIC
 from tests.rehearsal.site import Site, eventually
-from tests.rehearsal.step import by_hand, replicated, step
+from tests.rehearsal.step import by_hand, lacks, replicated, standalone, step
 
 # A recovery switches these off.
 _DELETING_CONFIGS = (
@@ -116,6 +118,10 @@ def _recover(site: Cluster) -> list[str]:
     report = "".join(map(site.resumable, commands))
     if "remaining brokers" in report.splitlines()[-1]:  # the last kill came too late
         report += "".join(map(site.local, commands[:-1]))
+    return _undo_commands(site, report)
+
+
+def _undo_commands(site: Cluster, report: str) -> list[str]:
     undo_commands = re.findall(r"kavka (configs alter --(?:broker|entity-type brokers) .*)", report)
     encryption = site.features.get("encryption")
     if encryption and encryption.home == "topic":
@@ -133,7 +139,18 @@ def _surviving(site: Cluster) -> list[Feature]:
     """Return the features that must outlast a recovery without being set again."""
     if any(each.program is not site.program for each in site.machines):
         return []  # releases before 0.8.0 save no rules
+    if standalone(site):
+        return []
     return [each for each in site.features.values() if each.survives_recovery]
+
+
+def _start_recovered(site: Cluster) -> None:
+    """Start the brokers, and require that retention is off before the operator sets any config."""
+    site.start(*site.machines)
+    with site.probe(site.brokers[0].address) as probe:
+        for name in site.topics:
+            configs = probe.configs(TOPIC, name)
+            assert configs["retention.ms"] == configs["retention.bytes"] == "-1", name
 
 
 def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
@@ -157,7 +174,7 @@ def recover_lost_zookeeper(site, load):
     _replace_zookeeper_data(site, None)
     undo_commands = _recover(site)
     site.create_first_users()
-    site.start(*site.machines)
+    _start_recovered(site)
     site.configure(skipped=_surviving(site))
     site.grant()
     _lift_safeguards(site, undo_commands)
@@ -167,18 +184,73 @@ def recover_lost_zookeeper(site, load):
 def recover_outdated_zookeeper(site, load):
     """Restore a ZooKeeper that has missed elections, a schema, and a new and a deleted topic."""
     saved = _save_zookeeper_data(site)
-    old_topics = set(site.topics)
     machine = site.random.choice(site.machines)
     site.stop(machine)
     site.start(machine)
     for feature in site.features.values():
         feature.use(site)
+    site.await_no_leftovers()  # the deleted topic would return with its logs
     _replace_zookeeper_data(site, saved)
     undo_commands = _recover(site)
-    site.start(*site.machines)
+    _start_recovered(site)
     _lift_safeguards(site, undo_commands)
-    for name in old_topics - set(site.topics):
-        site.kavka(f"topics delete {name} --if-exists")
+
+
+@step("operations.md#lost-metadata", by_hand, standalone)
+def recover_lost_metadata(site, load):
+    if "dead-letters" in site.features:  # as for a lost ZooKeeper
+        load.stop_workers()
+    (machine,) = site.machines
+    site.stop(machine)
+    for path in machine.disks[0].glob("metadata.db*"):
+        path.unlink()
+    report = site.resumable(f"cluster recover --standalone --config {machine.config}")
+    site.create_first_users()
+    _start_recovered(site)
+    site.configure()
+    site.grant()
+    _lift_safeguards(site, _undo_commands(site, report))
+
+
+@step("cluster-recovery.md#bring-a-broker-back", by_hand, replicated)
+def restore_snapshot(site, load):
+    """Put back one machine's disks as they were before its latest records."""
+    machine = site.random.choice(site.machines)
+    site.stop(machine)
+    for disk in machine.disks:
+        pack = ["tar", "--sparse", "--exclude=.kavka_boot", "-cf", f"{disk}.tar", "."]
+        subprocess.run(pack, cwd=disk, check=True)
+    site.start(machine)
+    load.start()
+    site.stop(machine)
+    for disk in machine.disks:
+        wipe(disk)
+        subprocess.run(["tar", "-xf", f"{disk}.tar"], cwd=disk, check=True)
+    site.start(machine)
+
+
+@step(
+    "cluster-recovery.md#a-broker-ran-against-the-wrong-zookeeper",
+    by_hand,
+    replicated,
+    lacks("full-volumes", "full-budget"),  # it needs room for a second copy
+)
+def rejoin(site, load):
+    """Let one machine register in a ZooKeeper whose changes the others never see."""
+    machine, *others = site.random.sample(site.machines, len(site.machines))
+    site.stop(machine)
+    load.start()  # it has left the ISRs, so it acknowledges no record while it is alone
+    site.stop(*others)
+    saved = _save_zookeeper_data(site)
+    site.launch(machine)
+    for broker in site.brokers:
+        eventually(functools.partial(site.metadata, broker))
+    site.stop(machine)
+    _replace_zookeeper_data(site, saved)
+    site.launch(*others)
+    for broker_id in machine.broker_ids:
+        site.local(f"cluster rejoin {machine.options_of(broker_id)}")
+    site.start(machine)
 
 
 @step("operations.md#if-another-replica-has-the-records", replicated)

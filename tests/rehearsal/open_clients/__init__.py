@@ -1,0 +1,1 @@
+"""Clients of four libraries that stay open while the brokers are maintained or recovered."""
