@@ -140,6 +140,8 @@ def test_a_restore_names_the_way_past_a_topic_that_a_producer_created(
     must(new, f"topics delete {topic}")
     copy(tmp_path, new)
     assert read(new, topic) == read(old, topic)
+    send(producer(new), topic, [1])
+    assert "topics delete" not in refusal(tmp_path, new), "this topic was restored"
 
 
 def test_a_recreated_source_is_refused(

@@ -1,6 +1,8 @@
 """A standalone broker whose metadata is not in its first log directory, or is lost."""
 
 import asyncio
+import base64
+import os
 import shutil
 from contextlib import closing
 
@@ -194,3 +196,20 @@ def test_a_recovery_refuses_a_running_broker_and_a_member_of_a_cluster(data):
     meta.write_change_count(FileSystem(), str(data), meta.read_meta(FileSystem(), str(data)), 1)
     assert "has run with ZooKeeper" in recover(data).stderr
     assert not (data / "metadata.db").exists()
+
+
+def test_a_recovery_keeps_encryption_or_says_that_it_cannot_know(data, tmp_path):
+    keys = tmp_path / "keys"
+    keys.write_bytes(base64.b64encode(os.urandom(32)))
+    keys.chmod(0o600)
+    settings = SETTINGS | {"log.encryption.key.location": str(keys)}
+    with running_broker(data, settings) as broker, WireClient(broker.port) as client:
+        write_old_record(client, "secret", retention_ms="-1", encryption_enable="true")
+        client.create_topics("empty", encryption_enable="true")
+    (data / "metadata.db").write_text("damaged" * 100)
+    option = ("--set", f"log.encryption.key.location={keys}")
+    assert "move metadata.db* away" in recover(data, *option).stderr
+    (data / "metadata.db").unlink()
+    report = recover(data, *option).stdout
+    assert "secret: partitions 1, replication factor 1.\n  It was encrypted" in report
+    assert "whether they were encrypted: empty." in report

@@ -449,11 +449,14 @@ def _listed(numbers: Collection[int]) -> str:
 
 
 def _summary(topics: int, was_wiped: bool, *, is_standalone: bool) -> Iterator[str]:
+    kept = (
+        f"as {STORE_FILE} had them, so gone if it was new" if is_standalone else "as in the backup"
+    )
     yield f"Recovered {topics} topics. Start the {'broker' if is_standalone else 'brokers'}."
     yield (
         "Not recovered: topic and broker configs, group configs, users, ACLs, quotas, delegation "
         "tokens and the console's settings. "
-        f"They are {'gone' if was_wiped else 'as in the backup'}."
+        f"They are {'gone' if was_wiped else kept}."
     )
     if is_standalone:
         yield (

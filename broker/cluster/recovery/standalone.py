@@ -8,6 +8,7 @@ from kavka.broker.cluster.recovery.rebuild import Recovery, RecoveryError, as_re
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.config.broker import BrokerConfig
 from kavka.config.volumes import STORE_FILE, main_directory
+from kavka.replication.store.base import StoreUnavailable
 from kavka.replication.store.local import LocalStore
 
 
@@ -23,12 +24,29 @@ async def recover_standalone(
         for path in _stray_logs(config, world):
             say(f"Left out {path}. To use that log, move it back and run this command again.")
         path = os.path.join(main_directory(config.log_dirs), STORE_FILE)
-        store = await LocalStore.open(path, world.clock)
+        try:
+            store = await LocalStore.open(path, world.clock)
+        except StoreUnavailable as error:
+            advice = f"If it is damaged, move {STORE_FILE}* away and run this command again"
+            raise RecoveryError(f"{error}. {advice}") from None
         try:
             recovery = Recovery(store, config, world.clock, [survey.broker_id], say)
             await recovery.run_standalone(survey)
         finally:
             await store.close()
+    if unknown := _topics_of_unknown_encryption(survey):
+        say(
+            f"These topics have no record that shows whether they were encrypted: "
+            f"{', '.join(unknown)}. If so, set encryption.enable=true before producers return."
+        )
+
+
+def _topics_of_unknown_encryption(survey: Survey) -> list[str]:
+    if not survey.has_key or survey.encrypts_by_default:
+        return []
+    with_records = {copy.topic for copy in survey.copies if copy.start < copy.end}
+    topics = {copy.topic for copy in survey.copies}
+    return sorted(topics.difference(with_records, survey.encrypted_topics))
 
 
 def _require_standalone(survey: Survey) -> None:

@@ -54,9 +54,9 @@ def recover(
     The last run rebuilds the topics, replicas and leader epochs; until then no broker starts. Topics
     keep their ids, so all groups keep their positions.
 
-    No record is deleted: retention and capacity.policy=time_base are switched off. Encrypted
-    topics stay encrypted, and a cluster's listeners keep their access rules. Other configs, users,
-    ACLs and quotas are not on the brokers' disks, so they cannot be recovered.
+    No record is deleted: retention and capacity.policy=time_base are switched off. Topics with
+    encrypted records stay encrypted. A cluster also keeps the encryption of empty topics, and its
+    listeners' access rules. Other configs, users, ACLs and quotas cannot be recovered.
     """
     from kavka.broker.cluster.recovery.rebuild import RecoveryError, recover_broker
     from kavka.broker.cluster.recovery.standalone import recover_standalone

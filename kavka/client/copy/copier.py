@@ -267,7 +267,11 @@ class Copier:
         new_name = self._renamed(name)
         pairs = await self._pair_partitions(name, topic, found)
         if self._options.mode != "verify":
-            await for_each(pairs, self._check)
+            try:
+                await for_each(pairs, self._check)
+            except WrittenByProducer as error:
+                advice = await self._advice_for_taken_name(name, topic, found)
+                raise Diverged(f"{error}. {advice}") from None
         wanted = self._adapted(new_name, topic)
         if found and new_name in self._in_use:  # clearing out the old cluster must not reach it
             applied, withheld = configs.split_for_topic_in_use(wanted)
@@ -289,13 +293,17 @@ class Copier:
     ) -> list[Pair]:
         """Pair each partition with its copy. Raises Diverged if their numbers do not fit."""
         is_verifying = self._options.mode == "verify"
-        new_name = self._renamed(name)
         count = len(topic.partitions)
-        extents = dict(enumerate(found.partitions if found else ()))
-        if len(extents) > count or (is_verifying and len(extents) < count):
-            advice = "" if is_verifying else self._advice_for_taken_name(name, topic)
-            problem = f"the source has {count} partitions, and the target {len(extents)}"
+        existing = len(found.partitions) if found else 0
+        if existing > count or (is_verifying and existing < count):
+            advice = "" if is_verifying else await self._advice_for_taken_name(name, topic, found)
+            problem = f"the source has {count} partitions, and the target {existing}"
             raise Diverged(f"{problem}. {advice}".rstrip())
+        return await self._pairs_of(name, topic, found)
+
+    async def _pairs_of(self, name: str, topic: TopicState, found: TopicState | None) -> list[Pair]:
+        new_name = self._renamed(name)
+        extents = dict(enumerate(found.partitions if found else ()))
         pairs = []
         for index, extent in enumerate(topic.partitions):
             tp = TopicPartition(name, index)
@@ -419,18 +427,33 @@ class Copier:
             return "Two registries cannot be merged: leave it out with --exclude-topic"
         return "Leave it out with --exclude-topic, or copy it under another name with --as"
 
-    def _advice_for_taken_name(self, name: str, topic: TopicState) -> str:
+    async def _advice_for_taken_name(
+        self, name: str, topic: TopicState, found: TopicState | None
+    ) -> str:
         """Return what to do about a topic of the target that a client may have created."""
         is_restore = self._source.is_backup and not self._target.is_backup
+        if not is_restore or found is None or self._options.new_name or name == SCHEMAS_TOPIC:
+            return self._advice(name)
         is_original = self._target.described_ids.get(name) == topic.topic_id
-        if not is_restore or is_original or self._options.new_name or name == SCHEMAS_TOPIC:
+        if is_original or await self._was_restored(name, topic, found):
             return self._advice(name)
         return (
             "A running producer may have created the topic, or written to it, before it was "
             "restored. If so, stop its clients, save its new records with kavka export, delete it "
-            "with kavka topics delete, and restore again. To keep the target's topic, use "
-            "--exclude-topic or --as"
+            f"with kavka topics delete, and restore again with --topic {name}. To keep the "
+            "target's topic, use --exclude-topic or --as"
         )
+
+    async def _was_restored(self, name: str, topic: TopicState, found: TopicState) -> bool:
+        """Return whether an earlier run has given the target all of a topic's records."""
+        lacking = []
+
+        async def examine(pair: Pair) -> None:
+            if not await pair.was_copied():
+                lacking.append(pair)
+
+        await for_each(await self._pairs_of(name, topic, found), examine)
+        return not lacking
 
     def _state_of(self, pair: Pair, end: int) -> tuple[int, str | None, int]:
         """Return what must stay the same if a copy that ends at ``end`` is to need no new check."""
@@ -447,11 +470,10 @@ class Copier:
             return
         try:
             last = await pair.require_continuable(now_ms())
+        except WrittenByProducer as error:  # the advice depends on the other partitions
+            raise WrittenByProducer(f"in partition {tp.partition}, {error}") from None
         except CopyError as error:
-            if isinstance(error, WrittenByProducer):
-                advice = self._advice_for_taken_name(tp.topic, pair.topic)
-            else:
-                advice = self._advice(tp.topic)
+            advice = self._advice(tp.topic)
             raise type(error)(f"in partition {tp.partition}, {error}. {advice}") from None
         if (
             ours.start > theirs.start

@@ -171,6 +171,16 @@ class Pair:
             offset = header.base_offset
         return None
 
+    async def was_copied(self) -> bool:
+        """Return whether the target may have got all of the source before any other record."""
+        ours, theirs = self.source.extent, self.target.extent
+        if ours.stable <= max(ours.start, theirs.start):
+            return True  # there is no record to compare
+        if theirs.stable < ours.stable:
+            return False
+        header = await self.target.header_before(ours.stable)
+        return header is None or origin_in(header) == self.topic.origin
+
     async def require_same_records(self) -> None:
         """Raise CopyError if the last records that both sides have are different."""
         ours, theirs = self.source.extent, self.target.extent
