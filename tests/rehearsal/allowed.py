@@ -59,6 +59,13 @@ ALLOWED = [
         "AUTHORIZATION|AUTHENTICATION",
         "operations.md#lost-metadata",
     ),
+    # On a busy machine, these steps stop all brokers for longer than a transaction's timeouts.
+    Allowed(
+        "recover-.*|restore-files",
+        "open-clients",
+        "-transactional fails: .*(?i:invalid_?txn_?state|fenced)",
+        "operations.md#clients-during-a-recovery",
+    ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 

@@ -1,5 +1,6 @@
 """Clients of four libraries stay open through the manual's procedures, and through losses."""
 
+import re
 from pathlib import Path
 
 import pytest
@@ -49,3 +50,37 @@ def test_the_plans_cover_every_procedure() -> None:
 @pytest.mark.parametrize("site", PLANS)
 def test_open_clients_go_on_after_every_procedure(site: str, tmp_path: Path) -> None:
     assert not rehearse(PLANS[site], tmp_path).violations
+
+
+# What docs/reference/operations.md#running-clients says may happen, as patterns of findings.
+_SEQUENCE_GAP = r"(librdkafka|aiokafka)-(idempotent|transactional) fails"
+_NO_EPOCHS = "aiokafka-classic skips"
+_ANY_PRODUCER = r".*-(idempotent|transactional) fails"
+_ANY_CONSUMER = r".*-(classic|consumer|share) (skips|hangs|fails)"
+UNPREVENTABLE = {
+    losses.power_loss: [_SEQUENCE_GAP, _NO_EPOCHS],
+    losses.unclean_election: [_SEQUENCE_GAP, _NO_EPOCHS],
+    losses.recreation: [_NO_EPOCHS],
+    losses.full_disk: [r"(aiokafka-.*|kafka-python-idempotent) fails"],
+    losses.file_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
+    losses.copy_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
+    losses.salvage: [],
+}
+NOT_ON_KAFKA = (losses.copy_restore, losses.salvage)
+
+
+def matching(pattern: str, findings: set[str]) -> set[str]:
+    return {each for each in findings if re.fullmatch(pattern, each)}
+
+
+@pytest.mark.long
+@pytest.mark.java
+@pytest.mark.parametrize("case", UNPREVENTABLE)
+def test_a_loss_harms_open_clients_only_as_on_kafka(case, tmp_path: Path) -> None:
+    patterns = UNPREVENTABLE[case]
+    on_kavka = losses.findings_of(case, tmp_path / "kavka", is_kafka=False)
+    assert on_kavka == matching("|".join(patterns), on_kavka)
+    if case not in NOT_ON_KAFKA:
+        on_kafka = losses.findings_of(case, tmp_path / "kafka", is_kafka=True)
+        # Not client by client: a consumer whose session expires goes back to its committed offset.
+        assert all(matching(each, on_kafka) for each in patterns)

@@ -52,6 +52,10 @@ async def rejoin_broker(
         f"Start broker {broker_id}. It will keep {len(replaced)} of its {len(survey.copies)} logs "
         "in -stray directories, and copy those partitions from their leaders."
     )
+    say(
+        "Restart the clients that reached this broker while it used the other ZooKeeper. They may "
+        "remember higher leader epochs than the cluster has, and then stall."
+    )
 
 
 async def _require_kept_out(store: MetadataStore, survey: Survey) -> None:

@@ -116,7 +116,7 @@ class Librdkafka(Client):
         )
         self.client.flush()
         if results != [None]:
-            raise confluent_kafka.KafkaException(*results)
+            raise RuntimeError(f"the delivery reports are {results}")
 
     def poll(self):
         if self.role == "share":

@@ -238,8 +238,9 @@ def restore_snapshot(site, load):
 def rejoin(site, load):
     """Let one machine register in a ZooKeeper whose changes the others never see."""
     machine, *others = site.random.sample(site.machines, len(site.machines))
+    load.pause()
+    load.stop()  # the manual restarts the clients, which would keep that ZooKeeper's epochs
     site.stop(machine)
-    load.start()  # it has left the ISRs, so it acknowledges no record while it is alone
     site.stop(*others)
     saved = _save_zookeeper_data(site)
     site.launch(machine)
