@@ -17,6 +17,8 @@ PARTS = {
     "platforms": "platforms/|simulated_os/",
     "cluster": "cluster/",
     "soak": "soak/",
+    "year": "year/",
+    "alarms": "alarms/",
     "interruptions": "simulator/test_interruptions",
     "simulator": "simulator/",
     "differential": "differential/",
