@@ -469,6 +469,7 @@ def _summary(topics: int, was_wiped: bool, *, is_standalone: bool) -> Iterator[s
             "settings on their disks. Keep clients away until you have checked those, the users "
             "and the ACLs."
         )
+    yield "Check the notification channels and the heartbeat, or alarms may not reach you."
     yield (
         "So that no records are deleted, topics now have "
         f"{', '.join(f'{key}={value}' for key, value in _KEEP_RECORDS.items())}, and compacted "
