@@ -9,12 +9,14 @@ from kavka.client.diagnostics import health_checks
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.health import CONDITIONS
 from kavka.client.diagnostics.health_checks import Cluster, Facts, Reported, name_brokers
+from kavka.client.diagnostics.standing import MEANINGS
 from kavka.management.alarms.facts import DEFAULT_ALARMS, shrunk_isrs
 from kavka.management.alarms.grace import PlannedStop
 from kavka.management.metrics.values import Key
 from kavka.runtime.texts import tr
 
 _CAUSE_CHARACTERS: Final = 500  # all alarms are stored in one value
+_COUNT_CHARACTERS: Final = 20  # room for the number of omitted details
 
 _CONDITION_OF: Final = {
     "zookeeper_disconnected_brokers": "zookeeper_unreachable",
@@ -53,7 +55,10 @@ class Causes:
 
     def __call__(self, metric: str, key: Key) -> str:
         """Return the cause of a metric's value, or an empty string."""
-        return "; ".join(self._clauses(metric, key))[:_CAUSE_CHARACTERS]
+        clauses = self._clauses(metric, key)
+        if metric in MEANINGS:
+            clauses = _whole_details(clauses)
+        return "; ".join(clauses)[:_CAUSE_CHARACTERS]
 
     @cached_property
     def _cluster(self) -> Cluster:
@@ -115,3 +120,16 @@ class Causes:
         if running := lagging.difference(down):
             clauses.append(tr("out of sync: %(brokers)s", brokers=name_brokers(running)))
         return clauses
+
+
+def _whole_details(details: list[str]) -> list[str]:
+    """Return one clause for each detail that fits into a cause, and count the other details.
+
+    The outbox finds an alarm's subjects in the clauses, so a fragment would look like news.
+    """
+    clauses = [each.replace("; ", ", ") for each in details]
+    while len("; ".join(clauses)) > _CAUSE_CHARACTERS - _COUNT_CHARACTERS:
+        clauses.pop()
+    if omitted := len(details) - len(clauses):
+        clauses.append(tr("and %(count)s more", count=omitted))
+    return clauses

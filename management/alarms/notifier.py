@@ -140,6 +140,8 @@ class Notifier:
         except DeliveryError as error:
             log.warning("Alarm notification failed: %s channel=%r", error, channel.name)
             return error
+        except (KafkaError, BrokerUnavailable):
+            raise  # the broker has failed, not the channel
         except Exception as error:  # a channel that fails in this way must stop the heartbeat too
             log.exception("Alarm notification failed channel=%r", channel.name)
             return DeliveryError(type(error).__name__)

@@ -106,11 +106,14 @@ def _is_outdated(alarm: Alarm, channel: Channel, notified_ms: int | None, now_ms
 
 
 def _subjects(alarm: Alarm) -> list[str]:
-    """Return the alarm's subjects so far, with those of its cause: ``subject: detail; …``."""
+    """Return the alarm's latest subjects, with those of its cause: ``subject: detail; …``."""
     if alarm.figure not in _WITH_SUBJECTS or not alarm.cause:
         return alarm.subjects
-    named = (clause.partition(": ")[0] for clause in alarm.cause.split("; "))
-    return list(dict.fromkeys([*alarm.subjects, *named]))[:DETAILS_MAX]
+    named = dict.fromkeys(clause.partition(": ")[0] for clause in alarm.cause.split("; "))
+    if named.keys() <= set(alarm.subjects):
+        return alarm.subjects
+    earlier = [each for each in alarm.subjects if each not in named]
+    return [*earlier, *named][-DETAILS_MAX:]
 
 
 def forget_channel(alarm: Alarm, name: str) -> Alarm:
@@ -166,7 +169,9 @@ def record_attempt(alarm: Alarm, attempt: Unsent, outcome: Outcome, now_ms: int)
     if (alarm.series, alarm.raised_ms) != (attempt.alarm.series, attempt.alarm.raised_ms):
         return alarm
     if outcome == "sent" and alarm.notified_ms is not None:
-        alarm = replace(alarm, notified_ms={**alarm.notified_ms, attempt.channel: now_ms})
+        has_further_subject = not set(alarm.subjects).issubset(attempt.alarm.subjects)
+        sent_ms = _OUTDATED if has_further_subject else now_ms
+        alarm = replace(alarm, notified_ms={**alarm.notified_ms, attempt.channel: sent_ms})
 
     def updated(due: Mapping[str, int]) -> dict[str, int]:
         if outcome != "failed":

@@ -7,8 +7,9 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec.structs import replace
 
-from kavka.management.alarms import heartbeat, monitor, notifier
+from kavka.management.alarms import heartbeat, monitor, notifier, outbox
 from kavka.management.alarms.channels import Channel, Command, Log
 from kavka.management.alarms.monitor import AlarmMonitor, id_of
 from kavka.management.alarms.overtaken import passed_offsets
@@ -17,6 +18,7 @@ from kavka.management.alarms.sending import DeliveryError
 from kavka.management.metrics.values import values
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.standing_problems import Kind
+from kavka.wire_client import BrokerUnavailable
 from tests.unit.management.outages import LOST, OUTAGE, FailingStore, reading
 
 RULE = Rule(name="Many", figure="current_topics", comparison=">", threshold=5, periods=1)
@@ -50,9 +52,12 @@ class Consoles:
         stop = {f"{k}_ms": int(self.now.timestamp() - s) * 1000 for k, s in seconds_ago.items()}
         self.kept["planned-stops", "2"] = json.dumps(stop).encode(), 0
 
-    def minute(self, topics: int = 1, hours: int = 0, **state) -> None:
+    def minute(self, topics: int = 1, hours: int = 0, second_reports: bool = True, **state) -> None:
         self.now += timedelta(hours=hours, minutes=1)
         now = reading(**state)._replace(at=self.now.timestamp())
+        if not second_reports:
+            now = now._replace(registered=frozenset(now.brokers))
+            now.brokers[2] = now.brokers[2] and now.brokers[2]._replace(report=None)
         metrics = values(None, now) | {"current_topics": {(): topics}}
 
         async def evaluate(console: AlarmMonitor) -> None:
@@ -250,3 +255,57 @@ def test_a_group_is_overtaken_only_if_it_lost_records(commits, start, missed, is
     leader = now.brokers[1].partitions[tp]
     leader.log_start_offset, leader.missed_offset, leader.failed_fetches = start, missed, 1
     assert bool(passed_offsets(before, now)) == is_overtaken
+
+
+def report_tokens(consoles: Consoles, details: list[str]) -> None:
+    for console in (consoles.first, consoles.second):
+        console.problems.sources[Kind.TOKEN_EXPIRING] = AsyncMock(return_value=details)
+    consoles.minute()
+
+
+@pytest.mark.parametrize(
+    ("minutes", "messages"),
+    [
+        pytest.param([[f"t{n}"] for n in range(23)], 23, id="many in turn"),
+        pytest.param([[c * 300 for c in names] for names in ("ab", "abc")], 2, id="beyond the cut"),
+        pytest.param([["a: " + "x" * n, "b" * 300] for n in (300, 310)], 1, id="a moving cut"),
+        pytest.param([[f"a: failed; id {n}"] for n in (1, 2)], 1, id="a semicolon"),
+    ],
+)
+def test_subjects_are_recognized_in_any_cause(consoles, minutes, messages) -> None:
+    consoles.channel()
+    for details in (*minutes, minutes[-1]):
+        report_tokens(consoles, details)
+    assert len(consoles.events("token-expiring")) == messages
+
+
+def test_a_subject_that_appears_during_a_delivery_is_still_sent(consoles) -> None:
+    consoles.channel()
+    report_tokens(consoles, ["a", "b"])
+    [alarm] = asyncio.run(consoles.first.snapshot()).open
+    slow = outbox.Unsent(alarm=replace(alarm, subjects=["a"]), channel="a", attempts=0)
+    alarm = outbox.record_attempt(alarm, slow, "sent", 1)
+    channels = asyncio.run(consoles.first.channels.all())
+    assert "a" in outbox.enqueue_open(alarm, channels, {}, consoles.now, 2).due
+
+
+def test_an_unavailable_broker_is_not_the_fault_of_a_channel(consoles, monkeypatch) -> None:
+    consoles.channel()
+    with monkeypatch.context() as patch:
+        patch.setattr(monitor.ClusterName, "current", AsyncMock(side_effect=BrokerUnavailable("")))
+        consoles.minute(9)
+    assert not asyncio.run(consoles.first.snapshot()).failures
+    consoles.minute(9)
+    assert consoles.events() == ["raised"]
+
+
+def test_only_a_responding_broker_is_blamed_for_unreported_health(consoles) -> None:
+    consoles.channel()
+    for _ in range(3):
+        consoles.minute(second_is_up=False, second_reports=False)
+    for _ in range(3):
+        assert not consoles.events("health-unreported")
+        consoles.minute(second_reports=False)
+    assert "broker 2" in consoles.sent[-1][1].text
+    consoles.minute()
+    assert consoles.events("health-unreported") == BOTH
