@@ -9,12 +9,12 @@ from typing import Final
 
 from kavka.broker.context import Broker
 from kavka.broker.health.crashes import begin_run, end_run
-from kavka.broker.health.logged_errors import LoggedErrors
 from kavka.broker.health.package import PackageFiles
 from kavka.broker.health.transactions import OpenTransactions
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.server import Server, WhileServing
-from kavka.runtime.standing_problems import Kind
+from kavka.runtime.logged_errors import LoggedErrors
+from kavka.runtime.standing_problems import EVENT_SECONDS, Kind
 from kavka.runtime.supervision import start_restarting
 
 _CHECK_SECONDS: Final = 30.0
@@ -29,6 +29,7 @@ def watched(work: WhileServing | None = None) -> WhileServing:
 async def _watch(work: WhileServing | None, server: Server) -> None:
     broker = server.broker
     begin_run(broker)
+    broker.logs.mover.on_failed = partial(_report_failed_move, broker)
     with ExitStack() as stack:
         errors = LoggedErrors(broker.problems)
         logging.getLogger().addHandler(errors)
@@ -45,6 +46,10 @@ async def _watch(work: WhileServing | None, server: Server) -> None:
         except asyncio.CancelledError:  # the broker is about to stop
             _record_end(server)
             raise
+
+
+def _report_failed_move(broker: Broker, reason: str) -> None:
+    broker.problems.set(Kind.MOVE_FAILED, [reason], seconds=EVENT_SECONDS)
 
 
 def _record_end(server: Server) -> None:

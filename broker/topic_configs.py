@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.coordination import internal_topics
 from kavka.config import topic as topic_settings
 from kavka.config.option import ConfigError
+from kavka.replication.controller.override_store import Unreadable
 from kavka.replication.metadata import is_same_topic
 from kavka.runtime.loggers import get_logger
 
@@ -33,6 +34,8 @@ class TopicConfigs:
     def get(self, topic: str) -> "TopicConfig":
         """Return the effective config of ``topic``."""
         overrides, fixed = self._store.topic_overrides(topic), internal_topics.fixed_configs(topic)
+        if isinstance(overrides, Unreadable):  # the policy is unknown, as below
+            overrides = _NO_POLICY
         try:
             return topic_settings.resolve({**overrides, **fixed}, self._config)
         except ConfigError as error:

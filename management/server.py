@@ -10,6 +10,7 @@ import os
 import socket
 import ssl
 import sys
+import time
 from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -32,11 +33,12 @@ from kavka.management.http.libraries import (
     check_uvicorn,
     warn_of_vulnerabilities,
 )
-from kavka.management.startup import StartupParams, wait_for_broker
+from kavka.management.startup import LocalBroker, StartupParams, wait_for_broker
 from kavka.runtime import platform
 from kavka.runtime.log_output import flush_log
+from kavka.runtime.logged_errors import publish_problems
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.standing_problems import Kind
+from kavka.runtime.standing_problems import Kind, StandingProblems
 from kavka.runtime.supervision import start_restarting
 
 if TYPE_CHECKING:
@@ -355,6 +357,8 @@ async def serve(params: StartupParams, shutdown: "Future[None]") -> None:
     tls, sources = await _security(config)
     app = AppState(params, secure=tls is not None)
     binder = start_restarting(app.logins.bind_earlier_logins)
+    report = LocalBroker(params.broker_id, params.control).report
+    reporter = start_restarting(partial(publish_problems, StandingProblems(time.monotonic), report))
     servers = []
     if params.registry_listening:
         from kavka.management.registry.hosted import attach
@@ -379,6 +383,7 @@ async def serve(params: StartupParams, shutdown: "Future[None]") -> None:
         (reloader, asyncio.wrap_future(shutdown)), return_when=asyncio.FIRST_COMPLETED
     )
     binder.cancel()
+    reporter.cancel()
     if shutdown.done():
         await asyncio.gather(*(each.shutdown() for each in servers))
         flush_log()

@@ -18,6 +18,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.conflicts import Layers
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.runtime import platform
+from kavka.runtime.standing_problems import Kind
 from kavka.wire_client import BrokerAddress, BrokerClient
 
 SHUTDOWN: Final[Future[None]] = Future()
@@ -87,6 +88,7 @@ def _config(data: dict[str, Any]) -> BrokerConfig:
 
 REQUESTS: Final = "requests"
 LOGIN: Final = "login"
+_PROBLEM: Final = "problem"
 CLIENT_ID: Final = CONSOLE_CLIENT_ID
 REQUEST_SECONDS: Final = 30.0
 _POLL_SECONDS: Final = 0.1
@@ -109,9 +111,7 @@ class LocalBroker:
         """
         loop = asyncio.get_running_loop()
         ours, theirs = socket.socketpair()
-        message = f"{purpose} {host}".encode().ljust(_CONTROL_MESSAGE_BYTES, b"\0")[
-            :_CONTROL_MESSAGE_BYTES
-        ]
+        message = _control_message(purpose, host)
         try:
             # Wait for the broker's acknowledgement: macOS may discard a socket closed in transit.
             with theirs:
@@ -128,7 +128,18 @@ class LocalBroker:
         await loop.create_unix_connection(lambda: client, sock=ours)
         return client
 
+    async def report(self, problems: dict[Kind, list[str]]) -> None:
+        """Make this process's standing problems part of the broker's health. Raises OSError."""
+        text = "; ".join(detail for details in problems.values() for detail in details)
+        await self._wait_for_room()
+        self._control.sendall(_control_message(_PROBLEM, text))
+
     async def _wait_for_room(self) -> None:
         """Wait until a write to the control socket cannot block. It fills if the broker hangs."""
         while not platform.wait_for_sockets([], [self._control], 0)[1]:
             await asyncio.sleep(_POLL_SECONDS)
+
+
+def _control_message(purpose: str, text: str) -> bytes:
+    message = f"{purpose} {text}".encode(errors="replace")
+    return message[:_CONTROL_MESSAGE_BYTES].ljust(_CONTROL_MESSAGE_BYTES, b"\0")

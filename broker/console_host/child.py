@@ -28,6 +28,7 @@ from kavka.broker.security.authorizer_factory import INTERNAL_PRINCIPAL
 from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.runtime import children
+from kavka.runtime.logged_errors import PUBLISHED_SECONDS
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.standing_problems import Kind
 from kavka.runtime.supervision import start_restarting
@@ -44,6 +45,7 @@ LOGIN: Final = "login"
 _MESSAGE_BYTES: Final = (
     256  # control messages are padded to this size, because the socket is a stream
 )
+_PROBLEM: Final = b"problem "
 _RECEIVED: Final = b"."
 _EXIT_SECONDS: Final = 3.0  # time for the process to exit before it is killed
 _DRAIN_SECONDS: Final = 20.0  # the same, if it first finishes its requests
@@ -164,6 +166,9 @@ class ManagementProcess:
         if not message:
             self.request_exit()
             return
+        if message.startswith(_PROBLEM) and self._broker is not None:
+            detail = message.removeprefix(_PROBLEM).rstrip(b"\0").decode(errors="ignore")
+            self._broker.problems.set(Kind.CONSOLE_ERROR, [detail], seconds=PUBLISHED_SECONDS)
         for descriptor in descriptors:
             sock = socket.socket(fileno=descriptor)
             sock.setblocking(False)

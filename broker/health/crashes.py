@@ -9,13 +9,12 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from kavka.runtime.standing_problems import Kind
+from kavka.runtime.standing_problems import EVENT_SECONDS, Kind
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
 
 _RUNNING_FILE: Final = ".kavka_running"  # empty, or the fatal error that ended the run
-_REPORT_SECONDS: Final = 600.0  # so that a series of crashes is one incident
 
 
 def begin_run(broker: "Broker") -> None:
@@ -33,7 +32,7 @@ def begin_run(broker: "Broker") -> None:
         detail = "the previous run ended without a clean shutdown"
     else:
         return
-    broker.problems.set(Kind.BROKER_CRASHED, [detail], seconds=_REPORT_SECONDS)
+    broker.problems.set(Kind.BROKER_CRASHED, [detail], seconds=EVENT_SECONDS)
 
 
 async def end_run(broker: "Broker", fatal_error: Exception | None) -> None:

@@ -10,6 +10,7 @@ from kavka.protocol.topics import (
     SHARE_GROUP_STATE_TOPIC,
     TRANSACTION_STATE_TOPIC,
 )
+from kavka.replication.controller.override_store import Unreadable
 from kavka.runtime.standing_problems import Kind
 
 if TYPE_CHECKING:
@@ -49,10 +50,22 @@ def _stopped_cleanups(broker: "Broker") -> Iterator[str]:
         each.topic_partition.topic for each in broker.logs if not each.config.cleanup_policy
     }
     for topic in sorted(without_policy):
+        overrides = broker.override_store.topic_overrides(topic)
+        if isinstance(overrides, Unreadable):
+            yield f"the configs of topic {topic} are ignored: their znode is invalid"
         try:
-            topic_settings.resolve(broker.override_store.topic_overrides(topic), broker.config)
+            topic_settings.resolve(overrides, broker.config)
         except ConfigError as error:
             yield f"the configs of topic {topic} are ignored: {error.message}"
+
+
+def _invalid_metadata(broker: "Broker") -> Iterator[str]:
+    for topic in broker.controller.invalid_topics():
+        yield f"the znode of topic {topic} is invalid"
+    for path in sorted(broker.override_store.unreadable):
+        yield f"the znode {path} is invalid"
+    for entity, quota in sorted(broker.quota_manager.invalid):
+        yield f"the quota {quota} of {entity} is invalid"
 
 
 _INSPECTIONS: Final[Mapping[Kind, Callable[["Broker"], Iterable[str]]]] = {
@@ -63,4 +76,5 @@ _INSPECTIONS: Final[Mapping[Kind, Callable[["Broker"], Iterable[str]]]] = {
     Kind.GROUP_LIMIT_REACHED: _group_limit,
     Kind.CLEANUP_STOPPED: _stopped_cleanups,
     Kind.CREDENTIAL_INVALID: lambda broker: broker.authentication.invalid_credentials(),
+    Kind.METADATA_INVALID: _invalid_metadata,
 }

@@ -64,6 +64,8 @@ class QuotaManager:
         self._quotas: Quotas | None = None
         self._connections: ConnectionRates | None = None
         self._admission: Admission | None = None
+        self.invalid: set[tuple[str, str]] = set()
+        """The entity and name of each stored quota that is ignored."""
         for entity_type in ("users", "clients"):
             store.subscribe(entity_type, self._client_subscriber(entity_type))
         store.subscribe("ips", self._address_changed)
@@ -101,7 +103,7 @@ class QuotaManager:
                 return
             quotas = self._get_or_create()
             for key in CLIENT_QUOTAS:
-                quotas.set(entity, key, _limit(f"{entity_type}/{name}", key, limits))
+                quotas.set(entity, key, self._limit(f"{entity_type}/{name}", key, limits))
             self._attach()
 
         return changed
@@ -115,8 +117,19 @@ class QuotaManager:
             self._connections = ConnectionRates(self._window(), self._clock)
             if self._admission is not None:
                 self._admission.rate = self._connections.admit
-        limit = _limit(f"ips/{name}", CONNECTION_CREATION_RATE, overrides)
+        limit = self._limit(f"ips/{name}", CONNECTION_CREATION_RATE, overrides)
         self._connections.set(name, limit)
+
+    def _limit(self, entity: str, key: str, overrides: Mapping[str, str]) -> float | None:
+        self.invalid.discard((entity, key))
+        text = overrides.get(key)
+        if text is None:
+            return None
+        limit = parse_limit(text)
+        if limit is None:
+            log.error("Ignored a quota that is not a number entity=%s quota=%s", entity, key)
+            self.invalid.add((entity, key))
+        return limit
 
     # -- limits from the broker config ----------------------------------------------------------
 
@@ -191,13 +204,3 @@ def bandwidths(config: "BrokerConfig", brokers: float) -> tuple[float | None, fl
         whole = None if flavour is None else flavour.bytes_per_second_of(brokers)
     public = config.get_int("public.bandwidth.mbits") * 1_000_000 / 8 / brokers
     return whole, public or None
-
-
-def _limit(entity: str, key: str, overrides: Mapping[str, str]) -> float | None:
-    text = overrides.get(key)
-    if text is None:
-        return None
-    limit = parse_limit(text)
-    if limit is None:
-        log.error("Ignored a quota that is not a number entity=%s quota=%s", entity, key)
-    return limit

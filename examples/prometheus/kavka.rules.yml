@@ -227,6 +227,13 @@ groups:
         annotations:
           summary: "Stored credential invalid"
           description: "Set the user's password again, or delete the user."
+      - alert: KavkaMetadataInvalid
+        expr: max by (job) (kavka_health_condition{condition="metadata_invalid"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Stored metadata invalid"
+          description: "Set the quota or configs again. Or correct the znode, then restart the broker."
       - alert: KavkaConsoleFailed
         expr: max by (job) (kavka_health_advice{condition="console_failed"}) == 1
         for: 1m
@@ -234,6 +241,20 @@ groups:
         annotations:
           summary: "Console crashed"
           description: "Check the broker's log for the cause."
+      - alert: KavkaConsoleError
+        expr: max by (job) (kavka_health_advice{condition="console_error"}) == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Lasting error in the console"
+          description: "Check the broker's log for the cause."
+      - alert: KavkaMoveFailed
+        expr: max by (job) (kavka_health_advice{condition="move_failed"}) == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Log directory move failed"
+          description: "Correct the cause, then move the partition again."
       - alert: KavkaBrokerCrashed
         expr: max by (job) (kavka_health_advice{condition="broker_crashed"}) == 1
         for: 0m
@@ -276,6 +297,20 @@ groups:
         annotations:
           summary: "Instance supervisor not running"
           description: "Nothing restarts a broker that crashes. Run kavka instance run NAME --detach."
+      - alert: KavkaSupervisorError
+        expr: max by (job) (kavka_health_advice{condition="supervisor_error"}) == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Error in the instance supervisor"
+          description: "Check the supervisor's log for the cause."
+      - alert: KavkaZookeeperCrashing
+        expr: max by (job) (kavka_health_advice{condition="zookeeper_crashing"}) == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "ZooKeeper keeps crashing"
+          description: "Check the instance's zookeeper.log, and the kernel's log for lack of memory."
       - alert: KavkaGroupOvertaken
         expr: max by (job) (kavka_health_advice{condition="group_overtaken"}) == 1
         for: 0m

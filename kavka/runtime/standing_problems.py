@@ -13,6 +13,7 @@ from itertools import islice
 from typing import Final
 
 DETAILS_MAX: Final = 20  # per kind
+EVENT_SECONDS: Final = 600.0  # how long an event stands, so that a series is one incident
 _DETAIL_CHARACTERS: Final = 400
 
 
@@ -28,13 +29,18 @@ class Kind(StrEnum):
     HANGING_TRANSACTION = auto()
     CLEANUP_STOPPED = auto()
     CREDENTIAL_INVALID = auto()
+    METADATA_INVALID = auto()
     CONSOLE_FAILED = auto()
+    CONSOLE_ERROR = auto()
+    MOVE_FAILED = auto()
     BROKER_CRASHED = auto()
     RECURRING_ERROR = auto()
     PACKAGE_REPLACED = auto()
     CHANNEL_FAILING = auto()
     HEALTH_UNREPORTED = auto()
     SUPERVISOR_DOWN = auto()
+    SUPERVISOR_ERROR = auto()
+    ZOOKEEPER_CRASHING = auto()
     GROUP_OVERTAKEN = auto()
     TOKEN_EXPIRING = auto()
     SCRAPE_REJECTED = auto()

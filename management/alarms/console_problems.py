@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.client.admin.statistics import Reading
 from kavka.management.alarms.overtaken import overtaken_groups, passed_offsets
+from kavka.management.instances.supervisor_problems import published_details
 from kavka.management.instances.supervisor_status import is_supervised
 from kavka.management.instances.views import own_folder
 from kavka.protocol.errors import KafkaError
@@ -29,7 +30,9 @@ class ConsoleProblems:
 
     def __init__(self, brokers: "AnyBroker") -> None:
         self.sources: dict[Kind, Callable[[], Awaitable[list[str]]]] = {
-            Kind.SUPERVISOR_DOWN: _missing_supervisor
+            Kind.SUPERVISOR_DOWN: _missing_supervisor,
+            Kind.SUPERVISOR_ERROR: partial(_from_supervisor, Kind.SUPERVISOR_ERROR),
+            Kind.ZOOKEEPER_CRASHING: partial(_from_supervisor, Kind.ZOOKEEPER_CRASHING),
         }
         """Functions that return the details of a problem. Other parts of the console add theirs."""
         self._brokers = brokers
@@ -74,6 +77,12 @@ async def _missing_supervisor() -> list[str]:
     if folder is None or await in_own_thread(partial(is_supervised, folder)):
         return []
     return [str(folder.path)]
+
+
+async def _from_supervisor(kind: Kind) -> list[str]:
+    if (folder := own_folder()) is None:
+        return []
+    return await in_own_thread(partial(published_details, folder.path, kind))
 
 
 async def _attempt(search: Awaitable[None]) -> None:

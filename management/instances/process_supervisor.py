@@ -57,6 +57,8 @@ class ProcessSupervisor:
         self._on_change = on_change
         self._processes: dict[str, SupervisedProcess] = {}
         self._supervised: dict[str, asyncio.Task[None]] = {}
+        self.on_exit: dict[str, Callable[[str], None]] = {}
+        """Callbacks by program name, which get the reason when a ready program exits unasked."""
         self.failures: dict[str, str] = {}
         """The programs that should be running but are not: a map from name to failure reason."""
 
@@ -108,6 +110,8 @@ class ProcessSupervisor:
                 failure: str = tr(
                     "%(name)s exited (%(status)s)", name=program.name, status=await process.ended()
                 )
+                if program.name in self.on_exit:
+                    self.on_exit[program.name](failure)
             except StartFailed as error:
                 failure = str(error)
             log.warning("%s; restarting it", failure)

@@ -30,6 +30,7 @@ from kavka.management.instances.instance import LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import ProcessSupervisor, Program
 from kavka.management.instances.restart_safety import hosted_partitions, restart_blocker
 from kavka.management.instances.states import State
+from kavka.management.instances.supervisor_problems import SupervisorProblems
 from kavka.management.instances.zookeeper import ZooKeeperMissing
 from kavka.runtime.texts import join, tr
 
@@ -46,6 +47,8 @@ class InstanceRuntime:
         self.folder = folder
         self._on_change = on_change
         self._processes = ProcessSupervisor(folder.path, on_change)
+        self.problems = SupervisorProblems(folder.path)
+        self._processes.on_exit[files.ZOOKEEPER] = self.problems.on_zookeeper_exit
         self._unregistered: set[str] = set()  # brokers that are running but not registered
 
     @property

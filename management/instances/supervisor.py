@@ -78,6 +78,7 @@ class Supervisor:
             if work.operation in WHILE_RUNNING if work else instance.state in _SERVING:
                 self._runtime.supervise(instance)
             watching = start_restarting(self._runtime.watch)
+            publishing = start_restarting(self._runtime.problems.publish)
             try:
                 while not self._stopping:
                     self._woken.clear()
@@ -93,6 +94,7 @@ class Supervisor:
                 log.warning("Instance directory was removed, stopping the supervisor")
             finally:
                 watching.cancel()
+                publishing.cancel()
             if not self._handing_over:
                 await self._runtime.stop(instance)
 
@@ -205,6 +207,8 @@ class Supervisor:
                     again = replace(work, step=0, tries=work.tries + 1)
                     self._folder.change(lambda current: replace(current, work=again))
                     return
+            else:
+                self._runtime.problems.on_failed_operation(work.operation, error)
         self._folder.change(lambda current: self._ended(current, work, error))
 
     def _lost_port_race(self, instance: Instance, work: PendingOperation) -> bool:

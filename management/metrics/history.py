@@ -78,6 +78,7 @@ class History:
         self.is_full = False  # some series were left out of the last minute
         self._ids: dict[Series, int] = {}
         self._viewed_at: dict[Series, int] = {}
+        self._open_error: str | None = None
         self._open(path)
 
     def _open(self, path: str) -> None:
@@ -100,6 +101,7 @@ class History:
             reason,
             path,
         )
+        self._open_error = reason
         self._connect(":memory:")
 
     def _connect(self, uri: str) -> None:
@@ -133,6 +135,8 @@ class History:
 
     def add(self, minute: int, values: Values) -> None:
         """Store the metrics of the minute that started at ``minute``."""
+        if self._open_error is not None:  # the repetition makes it a standing problem
+            log.error("The metrics history is not saved until a restart: %s", self._open_error)
         minute -= minute % 60
         with self._writing:
             pending = self._pending.times(60)

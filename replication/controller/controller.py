@@ -595,6 +595,10 @@ class Controller:
             raise _not_controller()
         return self._handlers.reassignments.in_progress(partitions)
 
+    def invalid_topics(self) -> list[str]:
+        """Return the topics whose znodes are invalid. Only the active controller knows any."""
+        return [] if self._handlers is None else sorted(self._handlers.invalid_topics)
+
     async def controlled_shutdown(self, broker_id: int, broker_epoch: int) -> list[TopicPartition]:
         """Move leadership away from a broker that is shutting down.
 

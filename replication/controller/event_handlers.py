@@ -67,6 +67,7 @@ class EventHandlers:
         self.cluster = controller.cluster
         self.has_loaded = False  # ``cluster`` has all partitions and their states
         self._has_loaded_deletions = False
+        self.invalid_topics: set[str] = set()  # whose znodes were invalid when last read
         self.leadership = LeaderElector(controller)
         self._stale = StaleReplicas(controller)
         self.deletion = TopicDeletion(controller, self._stale, self._send)
@@ -310,6 +311,7 @@ class EventHandlers:
     async def topics_changed(self) -> None:
         """Handle topics that were added to the store or removed from it."""
         names = set(await self._store.children(znodes.TOPICS, self._on_topics))
+        self.invalid_topics &= names
         for name in self.cluster.topics.keys() - names:
             logger.warning("Topic disappeared from the metadata store topic=%s", name)
             self.deletion.forget(name)
@@ -362,7 +364,9 @@ class EventHandlers:
                 body = znodes.decode_topic(znodes.topic_path(name), data)
             except BadNode as error:
                 logger.error("Ignored a topic with an invalid znode topic=%s error=%s", name, error)
+                self.invalid_topics.add(name)
                 continue
+            self.invalid_topics.discard(name)
             topic = ControllerTopic(name, body.topic_id, stat.version)
             for index, replicas in sorted(body.partitions.items()):
                 topic.partitions[index] = ControllerPartition(
@@ -400,7 +404,9 @@ class EventHandlers:
             return []  # the watch on the topic list will fire
         except BadNode as error:
             logger.error("Ignored an invalid topic change topic=%s error=%s", name, error)
+            self.invalid_topics.add(name)
             return []
+        self.invalid_topics.discard(name)
         topic.node_version = stat.version
         if name in self.cluster.deleting:
             return []

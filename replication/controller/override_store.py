@@ -63,6 +63,10 @@ class ConcurrentChange(Exception):
     """An entity's overrides have changed since they were read."""
 
 
+class Unreadable(dict[str, str]):
+    """The empty overrides that stand in for an invalid znode."""
+
+
 class OverrideStore:
     """The reader and writer of the overrides under ``/config``. Notifies subscribers of changes."""
 
@@ -76,6 +80,8 @@ class OverrideStore:
         self._topic_ids: dict[str, bytes] = {}  # for which the overrides in _topics were read
         self.groups: dict[str, Mapping[str, str]] = {}
         """The overrides by group id, for the groups that have any. Read-only for callers."""
+        self.unreadable: set[str] = set()
+        """The paths of the invalid znodes, except those of topics. Read-only for callers."""
         self._subscribers: dict[str, list[Subscriber]] = {}
         self._changes = NotificationReader(
             store, clock, znodes.CONFIG_CHANGES, _CHANGE_PREFIX, self._on_notification, self._reload
@@ -277,7 +283,7 @@ class OverrideStore:
             logger.error(
                 "Ignored invalid config overrides entity=%s/%s error=%s", entity_type, name, error
             )
-            return {}, stat
+            return Unreadable(), stat
 
     async def alter(
         self,
@@ -429,7 +435,7 @@ class OverrideStore:
             changed = [
                 name
                 async for name in iterate_in_slices(names, _ENTITIES_PER_STEP)
-                if stored.get(name, _NO_OVERRIDES) != cached.get(name, _NO_OVERRIDES)
+                if not _are_same(stored.get(name, _NO_OVERRIDES), cached.get(name, _NO_OVERRIDES))
             ]
             # ``stored`` may be outdated by now.
             await map_in_batches(partial(self._reread, kind), changed)
@@ -448,7 +454,7 @@ class OverrideStore:
     def _apply(self, entity_type: EntityType, name: str, overrides: dict[str, str]) -> None:
         if entity_type == "topics":
             known = self._topics.get(name)
-            if known == overrides:
+            if known is not None and _are_same(known, overrides):
                 return  # the notification of this broker's own change
             if known is None and not overrides:
                 return  # the topic has been deleted since
@@ -462,6 +468,11 @@ class OverrideStore:
         self._notify(entity_type, name, overrides)
 
     def _notify(self, entity_type: EntityType, name: str, overrides: Mapping[str, str]) -> None:
+        path = znodes.config_path(entity_type, name)
+        if isinstance(overrides, Unreadable) and entity_type != "topics":
+            self.unreadable.add(path)
+        else:
+            self.unreadable.discard(path)
         if overrides:
             self._cache[entity_type][name] = overrides
         elif entity_type != "topics":
@@ -473,3 +484,7 @@ class OverrideStore:
                 self.groups.pop(znodes.group_id_of(name), None)
         for subscriber in self._subscribers.get(entity_type, ()):
             subscriber(name, overrides)
+
+
+def _are_same(first: Mapping[str, str], second: Mapping[str, str]) -> bool:
+    return first == second and isinstance(first, Unreadable) == isinstance(second, Unreadable)

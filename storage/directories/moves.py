@@ -106,6 +106,7 @@ class LogDirMover:
         self._moves: dict[TopicPartition, LogDirMove] = {}
         self.on_moved: Callable[[Log, Log], None] | None = None
         """Callback that receives the old log and its replacement when a move completes."""
+        self.on_failed: Callable[[str], None] = lambda reason: None
         logs.directories.on_offline(self._directory_offline)
 
     def __iter__(self) -> Iterator[LogDirMove]:
@@ -249,6 +250,7 @@ class LogDirMover:
             self._swap(move)
         except (KafkaError, OSError) as error:
             log.error("Log directory move failed: %s partition=%s", error, move.topic_partition)
+            self.on_failed(f"{move.topic_partition} to {move.target.path}: {error}")
             if isinstance(error, KafkaError) and error.code is ErrorCode.CORRUPT_MESSAGE:
                 self._logs.suspect(move.current)
             if self._moves.get(move.topic_partition) is move:

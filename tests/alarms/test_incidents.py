@@ -65,6 +65,29 @@ def dead_supervisor(site: Site) -> None:
     site.expect_end("supervisor-down")
 
 
+def crashing_zookeeper(site: Site) -> None:
+    site.create(3)
+    for _ in range(2):
+        site.await_evaluations(1)
+        assert not site.messages("zookeeper-crashing")
+        site.signal("zookeeper", signal.SIGKILL)
+    site.expect("zookeeper-crashing", "zookeeper exited")
+    assert not site.messages("supervisor-error") and not site.messages("console-error")
+
+
+def unwritable_history(site: Site) -> None:
+    history = site.directory / "data" / "figures.db"
+    history.parent.mkdir()
+    history.symlink_to(site.directory / "missing" / history.name)
+    broker = site.serve()
+    site.await_evaluations(3)
+    site.expect("console-error", "broker 1", "history is not saved")
+    broker.stop()
+    history.unlink()
+    broker.start()
+    site.expect_end("console-error")
+
+
 def hanging_console(site: Site) -> None:
     broker = site.serve()
     site.await_evaluations(1)
@@ -301,7 +324,8 @@ INCIDENTS = (
     crashing_broker, expired_offsets, overtaken_group, full_instance_disk, expiring_token,
     changed_password, dead_instance, hanging_console, lost_key, leaked_connections,
     hanging_transaction, replaced_package, dead_channel, dead_sole_channel, night_and_late_channel,
-    full_disk_and_restart, broker_that_stays_stopped, dead_supervisor,
+    full_disk_and_restart, broker_that_stays_stopped, dead_supervisor, crashing_zookeeper,
+    unwritable_history,
 )  # fmt: skip
 
 

@@ -69,8 +69,24 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
     Kind.CREDENTIAL_INVALID: Meaning(
         tr("Stored credential invalid"), tr("Set the user's password again, or delete the user.")
     ),
+    Kind.METADATA_INVALID: Meaning(
+        tr("Stored metadata invalid"),
+        tr("Set the quota or configs again. Or correct the znode, then restart the broker."),
+    ),
     Kind.CONSOLE_FAILED: Meaning(
         tr("Console crashed"), tr("Check the broker's log for the cause."), is_advice=True
+    ),
+    Kind.CONSOLE_ERROR: Meaning(
+        tr("Lasting error in the console"),
+        tr("Check the broker's log for the cause."),
+        minutes=1,
+        is_advice=True,
+    ),
+    Kind.MOVE_FAILED: Meaning(
+        tr("Log directory move failed"),
+        tr("Correct the cause, then move the partition again."),
+        minutes=1,
+        is_advice=True,
     ),
     Kind.BROKER_CRASHED: Meaning(
         tr("Broker crashed"),
@@ -106,6 +122,20 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
     Kind.SUPERVISOR_DOWN: Meaning(
         tr("Instance supervisor not running"),
         tr("Nothing restarts a broker that crashes. Run kavka instance run NAME --detach."),
+        is_advice=True,
+        from_console=True,
+    ),
+    Kind.SUPERVISOR_ERROR: Meaning(
+        tr("Error in the instance supervisor"),
+        tr("Check the supervisor's log for the cause."),
+        minutes=1,
+        is_advice=True,
+        from_console=True,
+    ),
+    Kind.ZOOKEEPER_CRASHING: Meaning(
+        tr("ZooKeeper keeps crashing"),
+        tr("Check the instance's zookeeper.log, and the kernel's log for lack of memory."),
+        minutes=1,
         is_advice=True,
         from_console=True,
     ),

@@ -5,7 +5,7 @@ import logging
 
 import pytest
 
-from kavka.broker.health.logged_errors import LoggedErrors
+from kavka.runtime.logged_errors import LoggedErrors
 from kavka.runtime.standing_problems import Kind, StandingProblems
 
 

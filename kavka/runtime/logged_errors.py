@@ -5,11 +5,15 @@ Work that is retried forever, or that fails for every request, thus needs no rep
 
 import asyncio
 import logging
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
 from kavka.runtime.standing_problems import Kind, StandingProblems
 
+PUBLISHED_SECONDS: Final = 45.0
+"""How long a problem stands after :func:`publish_problems` last passed it on."""
+_PUBLISH_INTERVAL_SECONDS: Final = 10.0
 _LASTING_SECONDS: Final = 120.0
 _LASTING_COUNT: Final = 3
 _RETRY_GAP_SECONDS: Final = 70.0  # an expected error recurs at least once a minute while it lasts
@@ -60,6 +64,25 @@ class LoggedErrors(logging.Handler):
         if len(self._series) > _SERIES_MAX:
             del self._series[next(iter(self._series))]
         return series.lines >= _LASTING_COUNT and now - series.first >= _LASTING_SECONDS
+
+
+async def publish_problems(
+    problems: StandingProblems, publish: Callable[[dict[Kind, list[str]]], Awaitable[None]]
+) -> None:
+    """Add this process's lasting errors to ``problems``, and keep passing on those that stand.
+
+    The receiver lets them expire, so they also end with this process.
+    """
+    errors = LoggedErrors(problems)
+    logging.getLogger().addHandler(errors)
+    try:
+        while True:
+            await asyncio.sleep(_PUBLISH_INTERVAL_SECONDS)
+            if current := dict(problems):
+                with suppress(OSError):  # the next round tries again
+                    await publish(current)
+    finally:
+        logging.getLogger().removeHandler(errors)
 
 
 def _is_from_import(error: BaseException) -> bool:
