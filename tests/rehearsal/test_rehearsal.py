@@ -3,12 +3,14 @@
 import os
 import random
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.manual.blocks import ROOT, anchors
 from tests.rehearsal.allowed import ALLOWED
 from tests.rehearsal.rehearsal import Plan, rehearse
+from tests.rehearsal.site import Site
 from tests.rehearsal.step import by_hand
 from tests.rehearsal.steps import STEPS
 from tests.rehearsal.steps.kafka import NOT_IN_KAFKA_2_3
@@ -54,6 +56,16 @@ def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:
     for each in (*STEPS.values(), *ALLOWED):
         page, _, section = each.manual.partition("#")
         assert section in anchors(ROOT / "docs" / page), each.manual
+
+
+def test_the_check_finds_a_log_that_is_assigned_elsewhere(tmp_path: Path) -> None:
+    for broker_id, directory in ((1, tmp_path), (101, tmp_path / ".brokers/101")):
+        for name in ("t-0", "t-1", "t-2.0123-delete"):
+            (directory / name).mkdir(parents=True)
+        (directory / "meta.properties").write_text(f"broker.id={broker_id}\n")
+    site = SimpleNamespace(log_dirs=[tmp_path], assignment=lambda: {("t", 0): [1], ("t", 1): [101]})
+    found = list(Site.leftover_logs(site))
+    assert found == ["broker 1 keeps a log of t-1", "broker 101 keeps a log of t-0"]
 
 
 @pytest.mark.long

@@ -51,8 +51,8 @@ def recover(
     """Rebuild a lost or outdated ZooKeeper or metadata.db from the disks.
 
     Stop all brokers. Then run this command for each of them, on its machine and with its settings.
-    The last run rebuilds the topics, replicas and leader epochs; until then no broker starts. Topics
-    keep their ids, so all groups keep their positions.
+    The last run rebuilds the topics, replicas and leader epochs; until then no broker starts.
+    Topics keep their ids, so all groups keep their positions.
 
     No record is deleted: retention and capacity.policy=time_base are switched off. Topics with
     encrypted records stay encrypted. A cluster also keeps the encryption of empty topics, and its

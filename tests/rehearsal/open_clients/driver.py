@@ -115,8 +115,9 @@ class Librdkafka(Client):
             TOPIC, value, partition=int(partition), on_delivery=lambda e, _: results.append(e)
         )
         self.client.flush()
-        if results != [None]:
-            raise RuntimeError(f"the delivery reports are {results}")
+        (error,) = results
+        if error is not None:
+            raise confluent_kafka.KafkaException(error)
 
     def poll(self):
         if self.role == "share":

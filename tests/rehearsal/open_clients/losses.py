@@ -216,7 +216,7 @@ def full_disk(stage: Stage) -> None:
     entity, limit = "--broker 1", "capacity.budget.bytes"
     if stage.is_kafka:
         entity, limit = f"--topic {TOPIC}", "max.message.bytes"
-    stage.kavka(f"configs alter {entity} --add-config {limit}=1")
+    stage.kavka(f"configs alter {entity} --add-config {limit}=80")  # a marker has 78 bytes
     stage.fleet.start()
     wait_for("rejections", lambda: all(each.errors for each in stage.fleet.producers))
     stage.kavka(f"configs alter {entity} --delete-config {limit}")
