@@ -137,6 +137,8 @@ class Check:
             findings = json.loads(done.stdout or "[]")
             remarks = [each for each in findings if not (each["good"] and each["conclusive"])]
             for each in remarks:
+                if site.has_killed and each["detail"].startswith("Broker crashed"):
+                    continue  # this advice outlasts the step
                 verdict = "fails" if each["conclusive"] else "advises"
                 yield f"{verdict}: {each['step']} {each['subject']}: {each['detail']}"
             if done.returncode and not any(each["conclusive"] for each in remarks):

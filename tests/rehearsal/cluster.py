@@ -259,6 +259,7 @@ class Cluster(Site):
     def stop(self, *machines: Machine) -> None:
         """Stop machines. If an interruption is due, kill them instead."""
         is_killed = self.take_interruption()
+        self.has_killed |= is_killed
         for machine in machines:
             if is_killed:
                 machine.kill()

@@ -11,7 +11,7 @@ from tests.support import cli, releases
 from tests.support.fork_server import Forked, fork_broker, run_command
 from tests.support.kafka_process import server_command
 
-PREVIOUS_RELEASE = releases.COMMITS["0.8.0"]
+PREVIOUS_RELEASE = releases.COMMITS["0.9.0"]
 COMMAND_TIMEOUT = 400  # seconds
 
 

@@ -115,6 +115,7 @@ class Site(ABC):
         self.violations: list[Violation] = []  # seen while the current step runs
         self.is_interruption_due = False
         self.was_interrupted = False
+        self.has_killed = False  # in any step so far
         self._resumable_seconds = 1.0
         self.damaged_file: Path | None = None  # the segment that a step has damaged on purpose
 

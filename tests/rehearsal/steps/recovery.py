@@ -162,8 +162,10 @@ def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
         site.alter(f"--topic {name}", {key: config[key] for key in config if key not in kept})
         inherited = ",".join(each for each in _DELETING_CONFIGS if each not in config)
         site.kavka(f"configs alter --topic {name} --delete-config {inherited}")
+    running = {str(each.id) for each in site.brokers}
     for line in undo_commands:
-        site.kavka(line)
+        if running.issuperset(re.findall(r"--broker (\d+)", line)):  # or else it is retired
+            site.kavka(line)
 
 
 @step("cluster-recovery.md#recover-zookeepers-data", by_hand, replicated)
