@@ -5,28 +5,33 @@ import logging
 from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
-from typing import Final
+from typing import Final, Protocol
 
 from kavka.broker.context import Broker
 from kavka.broker.health.crashes import begin_run, end_run
 from kavka.broker.health.package import PackageFiles
 from kavka.broker.health.transactions import OpenTransactions
 from kavka.broker.requests.deferred import run_in_background
-from kavka.broker.server import Server, WhileServing
 from kavka.runtime.logged_errors import LoggedErrors
 from kavka.runtime.standing_problems import EVENT_SECONDS, Kind
-from kavka.runtime.supervision import start_restarting
+from kavka.runtime.supervision import FatalError, start_restarting
 
 _CHECK_SECONDS: Final = 30.0
 _CLIENTS_FIRST_SECONDS: Final = 0.2  # lets the clients that waited for startup go first
 
 
-def watched(work: WhileServing | None = None) -> WhileServing:
-    """Return a task for :func:`kavka.broker.server.run` that watches the broker during ``work``."""
-    return partial(_watch, work)
+class _Server(Protocol):
+    fatal_error: FatalError | None
+
+    @property
+    def broker(self) -> Broker: ...
+
+    @property
+    def failed(self) -> asyncio.Event: ...
 
 
-async def _watch(work: WhileServing | None, server: Server) -> None:
+async def watch_process(server: _Server) -> None:
+    """Watch a serving broker. Cancel this task when the broker is about to stop."""
     broker = server.broker
     begin_run(broker)
     broker.logs.mover.on_failed = partial(_report_failed_move, broker)
@@ -40,8 +45,6 @@ async def _watch(work: WhileServing | None, server: Server) -> None:
 
             stack.callback(start_restarting(partial(record_start, broker)).cancel)
         try:
-            if work is not None:
-                await work(server)
             await asyncio.Event().wait()
         except asyncio.CancelledError:  # the broker is about to stop
             _record_end(server)
@@ -52,7 +55,7 @@ def _report_failed_move(broker: Broker, reason: str) -> None:
     broker.problems.set(Kind.MOVE_FAILED, [reason], seconds=EVENT_SECONDS)
 
 
-def _record_end(server: Server) -> None:
+def _record_end(server: _Server) -> None:
     broker = server.broker
     run_in_background(broker, end_run(broker, server.fatal_error))
     if not server.failed.is_set() and not broker.config.embedded:

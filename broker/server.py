@@ -262,6 +262,8 @@ async def _serve(
     stop: asyncio.Event,
     held: Sequence[socket.socket],
 ) -> int:
+    from kavka.broker.process_watch import watch_process  # an embedded broker does not need it
+
     server = Server(config, world=World(producer_ids_from_clock=True))
     try:
         console = ManagementHost(config, held)
@@ -299,9 +301,11 @@ async def _serve(
         if is_open_without_users(server.broker):
             facts += f" login={console.url}/login?token={STARTUP_TOKEN}"
     print_line(f"kavka is ready at {addresses} {facts}", sys.stdout)
-    task = None if while_serving is None else start_essential(while_serving(server))
+    tasks = [start_essential(watch_process(server))]
+    if while_serving is not None:
+        tasks.append(start_essential(while_serving(server)))
     await _run_until(stop, server.failed.wait())
-    if task is not None:
+    for task in tasks:
         task.cancel()
     await console.stop()
     await server.stop()

@@ -14,7 +14,6 @@ import sys
 from contextlib import suppress
 
 from kavka.broker import server
-from kavka.broker.process_watch import watched
 from kavka.cli.machine import serving
 from kavka.cli.machine.supervisor import HEARTBEAT_SECONDS
 from kavka.config.broker import BrokerConfig
@@ -48,9 +47,7 @@ def main() -> int:
             await serving.run(running, topics, params.get("ready_file"))
 
     console = [socket.socket(fileno=each) for each in params["console"]]
-    return server.run(
-        config, watched(while_serving), server.Supervised(sys.argv[1], console, watch)
-    )
+    return server.run(config, while_serving, server.Supervised(sys.argv[1], console, watch))
 
 
 async def _send_heartbeats() -> None:

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from kavka.runtime.standing_problems import Kind, StandingProblems
 
 PUBLISHED_SECONDS: Final = 45.0
-"""How long a problem stands after :func:`publish_problems` last passed it on."""
+"""The time for which a problem stands after :func:`publish_problems` last passed it on."""
 _PUBLISH_INTERVAL_SECONDS: Final = 10.0
 _LASTING_SECONDS: Final = 120.0
 _LASTING_COUNT: Final = 3

@@ -64,7 +64,7 @@ class Notifier:
         await asyncio.gather(*self._tasks.values())
 
     async def record_result(self, name: str, error: str | None) -> None:
-        """Record that a channel has reached somebody, or else the ``error`` that prevented it."""
+        """Record that a channel has delivered a message, or else the ``error`` of its attempt."""
 
         def change(snapshot: AlarmSnapshot) -> AlarmSnapshot:
             failures = dict(snapshot.failures)
@@ -93,7 +93,7 @@ class Notifier:
         for each in outbox.unsent((await self._state.read()).alarms):
             if each.channel == name:
                 queues.setdefault(each.alarm.series, []).append(each)
-        errors: list[str | None] = []  # of each attempt; None if it reached somebody
+        errors: list[str | None] = []  # of each attempt; None if it was delivered
         # Notifications that keep failing go last, so that they cannot block new ones.
         for queue in sorted(
             queues.values(), key=lambda q: (q[0].attempts, urgency(q[0].alarm.level))

@@ -259,14 +259,13 @@ def _serve_machine(
         if others:
             gc.enable()
             return supervisor.run(configs, {"topics": topics, "ready_file": ready_file})
-    from kavka.broker.process_watch import watched
     from kavka.broker.server import run
 
     if not topics and not ready_file:
-        return run(config, watched())
+        return run(config)
     from kavka.cli.machine import serving
 
-    return run(config, watched(partial(serving.run, topics=topics, ready_file=ready_file)))
+    return run(config, partial(serving.run, topics=topics, ready_file=ready_file))
 
 
 def _has_siblings(config: "BrokerConfig") -> bool:
