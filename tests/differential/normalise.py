@@ -10,7 +10,8 @@ from kavka.protocol.schema import ZERO_UUID, Struct
 
 FIRST_PRODUCER_ALIAS = 1_000_000_000
 OWN_PRODUCER_IDS = 2**40
-"""Producer ids at or above this value are chosen by the test and equal on both brokers."""
+"""Producer ids from this value on are chosen by the test and equal on both brokers."""
+_TEST_PRODUCER_IDS = range(FIRST_PRODUCER_ALIAS, 2 * OWN_PRODUCER_IDS)  # Kavka issues higher ids
 
 # Each broker generates these ids. Sequences know them only by aliases, numbered as they appear.
 GENERATED_IDS = {
@@ -144,7 +145,9 @@ class Normaliser:
         return self._aliases[kind, real]
 
     def _new_alias(self, kind, real):
-        if kind == "producer" and 0 < real < FIRST_PRODUCER_ALIAS:  # no sequence gets id 0
+        if (
+            kind == "producer" and real > 0 and real not in _TEST_PRODUCER_IDS
+        ):  # no sequence gets id 0
             return FIRST_PRODUCER_ALIAS + self._next(kind)
         if kind == "session" and real not in (0, -1):
             return self._next(kind)

@@ -49,10 +49,11 @@ def assert_no_lone_ack_after_a_lost_isr_response(monkeypatch):
     """Broker 1 adds 2 to the ISR and is isolated before ZooKeeper's response arrives.
 
     Broker 2 is elected. When broker 1 retries, its ISR change is rejected, although that very
-    change made broker 2 the leader. With fast failover, broker 1 would read of its successor in
-    ZooKeeper and resign, which hides how it handles the rejection.
+    change made broker 2 the leader. Broker 1 is kept from resigning when it reads of its successor,
+    because that would hide how it handles the rejection.
     """
     cluster = Cluster(fast_failover_enable="false")
+    monkeypatch.setattr(cluster.nodes[1].process.broker.metadata, "supersedes", lambda _: False)
     for number in (2, 3):
         cluster.nodes[number].kill(power=False)
     cluster.wait(lambda: cluster.isr() == {1})

@@ -45,7 +45,7 @@ def test_no_record_is_lost_when_the_last_leader_loses_power_while_its_follower_i
 def test_an_eligible_replica_leads_when_the_isr_is_empty() -> None:
     cluster = two_in_sync()
     cluster.nodes[2].kill(power=False)
-    cluster.wait(lambda: cluster.isr() == {1})
+    cluster.wait(lambda: cluster.nodes[1].partition(cluster.tps[0]).under_min_isr)
     assert cluster.produce(b"refused") is ErrorCode.NOT_ENOUGH_REPLICAS
     cluster.nodes[1].kill(power=False)
     cluster.world.run(cluster.world.now + 5)  # its session expires
