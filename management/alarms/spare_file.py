@@ -10,6 +10,7 @@ import zlib
 from typing import Final
 
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.platform import sync_data
 from kavka.runtime.supervision import start_logged
 
 log = get_logger("kavka.alarms")
@@ -54,4 +55,4 @@ class SpareFile:
         with open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             file.write(zlib.compress(content).ljust(_RESERVED_BYTES, b"\0"))
             file.flush()
-            os.fsync(file.fileno())
+            sync_data(file.fileno())

@@ -17,6 +17,7 @@ from kavka.management.instances.process import find
 from tests.instances.conftest import free_ports
 from tests.support.broker_process import BrokerProcess, free_port, wait_for
 from tests.support.browser import Browser
+from tests.support.cli import kavka
 from tests.support.console_api import log_in
 from tests.support.receivers import Hook, running_hook
 
@@ -160,3 +161,9 @@ class Site:
 def until_second(second: int) -> None:
     """Sleep until a second of the minute. Rules are evaluated at second 0."""
     time.sleep((second - time.time()) % 60)
+
+
+def doctor(broker, status: int) -> str:
+    done = kavka(broker, "doctor")
+    assert done.returncode == status, done.stdout
+    return done.stdout

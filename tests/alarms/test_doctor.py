@@ -13,6 +13,7 @@ from kavka.broker.handlers import k30007_describe_health
 from kavka.config.volumes import STORE_FILE
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.testing import Kavka
+from tests.alarms.site import doctor
 from tests.console.brokers import commit, log_in
 from tests.support import secured
 from tests.support.broker_process import free_port, running_broker, wait_for
@@ -29,12 +30,6 @@ from kavka.runtime.supervision import report_fatal
 process_watch.OpenTransactions.check = lambda _: report_fatal("a bug")
 sys.exit(execute(sys.argv[1:]))
 """
-
-
-def doctor(broker, status: int) -> str:
-    done = kavka(broker, "doctor")
-    assert done.returncode == status, done.stdout
-    return done.stdout
 
 
 def test_a_crash_is_advice_and_a_clean_restart_is_nothing(tmp_path) -> None:

@@ -23,11 +23,11 @@ from kavka.management.instances.process import find
 from kavka.management.instances.process_supervisor import ProcessSupervisor, Program
 from kavka.management.instances.supervisor_problems import SupervisorProblems, published_details
 from kavka.management.startup import LocalBroker
+from kavka.protocol.messages import k34_alter_replica_log_dirs as k34
 from kavka.runtime import logged_errors
 from kavka.runtime.standing_problems import Kind, StandingProblems
 from kavka.testing import Kavka
-from tests.alarms.test_doctor import doctor
-from tests.process.test_move_replica import alter
+from tests.alarms.site import doctor
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka, on_fixture
@@ -92,8 +92,13 @@ def test_unreadable_topic_configs_do_not_bring_the_default_retention(tmp_path) -
 
 
 def move(broker, disk) -> None:
+    topics = [k34.AlterReplicaLogDirTopic(name="orders", partitions=[0])]
+    request = k34.AlterReplicaLogDirsRequest(
+        dirs=[k34.AlterReplicaLogDir(path=str(disk), topics=topics)]
+    )
     with WireClient(broker.port) as client:
-        assert alter(client, str(disk), "orders") == 0
+        response = client.call(request, k34.AlterReplicaLogDirsResponse, 1)
+    assert response.results[0].partitions[0].error_code == 0
 
 
 def test_only_a_failed_move_is_reported(tmp_path) -> None:

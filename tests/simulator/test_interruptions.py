@@ -20,7 +20,7 @@ def run_matrix(*arguments):
 
 
 def test_a_sample_of_the_matrix():
-    run_matrix("default", "protocol-2.3/move", "--one-in", "400")
+    run_matrix("*/move", "default/re*", "default/failover", "default/disk", "--one-in", "250")
 
 
 @pytest.mark.long
