@@ -61,6 +61,19 @@ def lock(path: Path) -> IO[str] | None:
     return file
 
 
+def is_running(path: Path) -> bool:
+    """Return whether a process has locked a pid file and written its pid.
+
+    Unlike :func:`find`, this opens no handle. A command that polls would lose a Ctrl-C that arrives
+    while the handle's finalizer runs.
+    """
+    try:
+        with path.open("r+") as file:
+            return bool(file.read().strip()) and not lock_file(file.fileno())
+    except FileNotFoundError:
+        return False
+
+
 def find(path: Path) -> SupervisedProcess | None:
     """Return the process that has locked a pid file.
 

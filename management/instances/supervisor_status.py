@@ -11,7 +11,7 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.files import INSTANCE_ENV
 from kavka.management.instances.home import SUPERVISOR, Folder
 from kavka.management.instances.instance import FinishedOperation, Instance
-from kavka.management.instances.process import find, working_directory
+from kavka.management.instances.process import find, is_running, working_directory
 from kavka.management.instances.states import Operation
 from kavka.runtime import children, platform
 from kavka.runtime.texts import tr
@@ -32,7 +32,7 @@ _TRIES: Final = 3
 
 def is_supervised(folder: Folder) -> bool:
     """Return whether an instance has a running supervisor."""
-    return find(folder.path / f"{SUPERVISOR}.pid") is not None
+    return is_running(folder.path / f"{SUPERVISOR}.pid")
 
 
 def wake(folder: Folder) -> None:
