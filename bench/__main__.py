@@ -13,7 +13,7 @@ import time
 from pathlib import Path
 
 from bench import machine
-from bench.brokers import DATA_DIRS, BrokerFactory, Kafka, Kavka, installed_for
+from bench.brokers import DATA_DIRS, BrokerFactory, Control, Kafka, Kavka, installed_for
 from bench.in_memory import Kfake, Tansu
 from bench.measure import warm_memory
 from bench.results import ResultsFile
@@ -28,14 +28,16 @@ from bench.scenarios import (
     sparse,
     state_growth,
     workloads,
+    zones,
 )
-from bench.table import ResultTable
+from bench.table import INTERVAL_ROUNDS_MIN, ResultTable
 
 PEERS = {"kafka": Kafka, "tansu": Tansu, "kfake": Kfake}
 _WITH_ROWS = (
     workloads,
     sparse,
     overload,
+    zones,
     record_commands,
     aged,
     state_growth,
@@ -57,7 +59,15 @@ def _parse() -> argparse.Namespace:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("scenario", nargs="*", help="scenarios to run (default: all)")
-    parser.add_argument("--rounds", type=int, default=3, help="number of rounds (default: 3)")
+    parser.add_argument(
+        "--rounds",
+        type=int,
+        default=3,
+        help=f"number of rounds; from {INTERVAL_ROUNDS_MIN}, ratios have an interval (default: 3)",
+    )
+    parser.add_argument(
+        "--control", action="store_true", help="also measure a second Kavka, to show the noise"
+    )
     parser.add_argument(
         "--peers",
         default=",".join(PEERS),
@@ -133,6 +143,8 @@ def main() -> None:
     contenders: list[BrokerFactory] = [Kavka]
     if options.before is not None:
         contenders.append(installed_for(options.before))
+    if options.control:
+        contenders.append(Control)
     for name in filter(None, options.peers.split(",")):
         if PEERS[name].available():
             contenders.append(PEERS[name])

@@ -129,6 +129,12 @@ class Kavka:
         shutil.rmtree(self.directory, ignore_errors=True)
 
 
+class Control(Kavka):
+    """A second instance of this Kavka, whose ratio to the first shows the noise of a run."""
+
+    name = "control"
+
+
 def installed_for(interpreter: Path) -> BrokerFactory:
     """Return a factory for the Kavka of another interpreter, to measure a change."""
 

@@ -2,6 +2,7 @@
 
 import argparse
 import contextlib
+import itertools
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -39,6 +40,16 @@ class Run:
             for make in self.full:
                 print(f"  round {number + 1} of {self.rounds}: {make.name}", flush=True)
                 yield make
+
+    def turns(self, names: Sequence[str]) -> Iterator[str]:
+        """Yield each name once per round, varying who goes first and who follows whom."""
+        orders = [
+            order[first:] + order[:first]
+            for order in ((names[0], *rest) for rest in itertools.permutations(names[1:]))
+            for first in range(len(names))
+        ]
+        for order in itertools.islice(itertools.cycle(orders), self.rounds):
+            yield from order
 
     def warm_up(self, label: str, step: Callable[[], float], jvms: Sequence[int]) -> None:
         """Repeat ``step``, which returns its CPU cost, until the given JVMs are warm.

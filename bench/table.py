@@ -1,10 +1,13 @@
 """Collects measurements and formats them as a Markdown table."""
 
+import random
 import statistics
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 OURS: Final = "kavka"
+INTERVAL_ROUNDS_MIN: Final = 10
+_RESAMPLES: Final = 4000
 
 
 class ResultTable:
@@ -35,7 +38,7 @@ class ResultTable:
         return statistics.median(self._runs[label][broker])
 
     def table(self) -> str:
-        """Return a Markdown table of medians, and the ratios of Kavka's medians to the others.
+        """Return a Markdown table of medians, and the ratios of Kavka to the others.
 
         Cells with several runs also show (minimum–maximum). A table whose columns are not brokers
         has no ratios.
@@ -46,10 +49,7 @@ class ResultTable:
         rows = [["measurement", *columns, *map(ratio_column, others)]]
         for label, runs in self._runs.items():
             row = [label, *(_cell(runs.get(broker, ())) for broker in columns)]
-            for broker in others:
-                both = OURS in runs and broker in runs and statistics.median(runs[broker])
-                ratio = self.median(label) / self.median(label, broker) if both else 0
-                row.append(f"{ratio:.2f}" if both else "")
+            row += (_ratio(runs.get(OURS, ()), runs.get(broker, ())) for broker in others)
             rows.append(row)
         widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
         lines = [_line(row, widths) for row in rows]
@@ -60,6 +60,27 @@ class ResultTable:
 def ratio_column(broker: str) -> str:
     """Return the heading of the column that compares Kavka with another broker."""
     return f"{OURS} ÷ {broker}"
+
+
+def _ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
+    """Format the ratio of the medians or, given enough rounds, the mean ratio with its interval."""
+    if not ours or not theirs or not statistics.median(theirs):
+        return ""
+    has_enough_pairs = len(ours) == len(theirs) >= INTERVAL_ROUNDS_MIN
+    if not has_enough_pairs or min(*ours, *theirs) <= 0:
+        return f"{statistics.median(ours) / statistics.median(theirs):.2f}"
+    # Dividing within each round cancels the changes of the machine's speed.
+    ratios = [one / other for one, other in zip(ours, theirs, strict=True)]
+    low, high = _confidence_interval(ratios)
+    return f"{statistics.geometric_mean(ratios):.2f} [{low:.2f}–{high:.2f}]"
+
+
+def _confidence_interval(ratios: Sequence[float]) -> tuple[float, float]:
+    """Return the 95 % bootstrap interval of the geometric mean."""
+    rng = random.Random(0)
+    samples = (rng.choices(ratios, k=len(ratios)) for _ in range(_RESAMPLES))
+    cuts = statistics.quantiles(map(statistics.geometric_mean, samples), n=40)
+    return cuts[0], cuts[-1]
 
 
 def _cell(values: Iterable[float]) -> str:

@@ -166,11 +166,8 @@ def measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) ->
                 turn(short / 2)
         jvms = lead.jvm_pids(row.client)
         run.warm_up(row.label, lambda: turns[lead.cluster.name](short).cpu_per_record, jvms)
-        names = list(turns)
-        for number in range(run.rounds):
-            first = number % len(names)  # each goes first equally often
-            for name in names[first:] + names[:first]:
-                record(run, row, name, turns[name](seconds))
+        for name in run.turns(list(turns)):
+            record(run, row, name, turns[name](seconds))
 
 
 def _turn_on_new_topic(row: Workload, target: Target, seconds: float) -> Turn:

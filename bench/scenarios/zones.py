@@ -65,6 +65,9 @@ def run(run: Run) -> None:
     if not (Kafka.available() and is_available(with_zones=True)):
         run.results.note("Skipped: this scenario needs a JDK, Maven, root, iproute2 and nftables.")
         return
+    rows = [ROWS[name] for name in run.options.rows or ROWS if name in ROWS]
+    if not rows:
+        return
     with (
         private_network(Zones()) as network,
         java_clients() as jvm,
@@ -78,7 +81,7 @@ def run(run: Run) -> None:
             _warm_request_path(run, cluster, hosts)
             sites[make.name] = Site(Target(cluster, jvm), hosts[0], run.options.scale)
         loads = []
-        for label, row in _ROWS.items():
+        for label, row in rows:
             _measure(run, label, row, sites)
             loads.append(os.getloadavg()[0])
             run.save()
@@ -98,13 +101,10 @@ def _measure(run: Run, label: str, row: Row, sites: dict[str, Site]) -> None:
             turns[name]()
         jvms = sites[lead].target.jvm_pids("java" if label.startswith("Java") else "wire")
         run.warm_up(label, lambda: turns[lead]().cost, jvms)
-        names = list(turns)
-        for number in range(run.rounds):
-            first = number % len(names)  # each goes first equally often
-            for name in names[first:] + names[:first]:
-                for what, value in turns[name]().values.items():
-                    run.results.add(f"{label}: {what}", name, value)
-                    print(f"    {name}, {label}: {what}: {value:.3g}", flush=True)
+        for name in run.turns(list(turns)):
+            for what, value in turns[name]().values.items():
+                run.results.add(f"{label}: {what}", name, value)
+                print(f"    {name}, {label}: {what}: {value:.3g}", flush=True)
 
 
 def _warm_request_path(run: Run, cluster: Cluster, hosts: Sequence[Host]) -> None:
@@ -233,12 +233,13 @@ def _reassign(cluster: Cluster, topic: str, replicas: list[int]) -> None:
 
 
 # The heavy loads come first, so that they warm the JVMs for the light ones.
-_ROWS: Final[dict[str, Row]] = {
-    "Java, flat out": partial(_java, _FLAT_OUT),
-    "Java with large batches, flat out": partial(
-        _java, _FLAT_OUT._replace(producer=_LARGE_BATCHES)
+ROWS: Final[dict[str, tuple[str, Row]]] = {
+    "default-batches": ("Java, flat out", partial(_java, _FLAT_OUT)),
+    "large-batches": (
+        "Java with large batches, flat out",
+        partial(_java, _FLAT_OUT._replace(producer=_LARGE_BATCHES)),
     ),
-    "Java, 200 B, 2,000/s": partial(_java, Load(12, 200, 2000)),
-    "one record at a time": _single_requests,
-    "a new replica's catch-up": _catch_up,
+    "steady": ("Java, 200 B, 2,000/s", partial(_java, Load(12, 200, 2000))),
+    "single-records": ("one record at a time", _single_requests),
+    "catch-up": ("a new replica's catch-up", _catch_up),
 }

@@ -85,6 +85,19 @@ def test_warm_up_rule(costs: list[float], compiling: float, is_level: bool) -> N
     assert WarmUp(10.0, costs, compiling).is_level == is_level
 
 
+@pytest.mark.parametrize(
+    ("ratios", "cell"),
+    [([1.1] * 20, "1.10 [1.10–1.10]"), ([0.5, 2] * 10, "1.00 [0.76–1.32]"), ([1.1] * 3, "1.10")],
+    ids=["a gain", "noise", "too few rounds"],
+)
+def test_a_ratio_has_an_interval_that_ignores_the_machines_speed(ratios, cell) -> None:
+    table = ResultTable()
+    for speed, ratio in enumerate(ratios, 1):
+        table.add("records/s", "kavka", speed * ratio)
+        table.add("records/s", "kafka", speed)
+    assert table.table().split("|")[-2].strip() == cell
+
+
 def test_chart_shows_the_saved_medians_and_marks_where_kafka_wins(tmp_path: Path) -> None:
     table = ResultTable()
     for label, ours, theirs in (
