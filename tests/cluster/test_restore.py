@@ -15,7 +15,7 @@ from kazoo.client import KazooClient
 from kavka.replication.znodes import PRODUCER_ID_BLOCK, decode_producer_id_block
 from tests.cluster.kafka_cluster import SHORT_SESSIONS, Cluster, Member, running_cluster
 from tests.support.broker_process import wait_for
-from tests.support.zookeeper import ZooKeeper, needs_zookeeper, running_zookeeper
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
 
@@ -32,19 +32,6 @@ def own(tmp_path: Path) -> Iterator[Cluster]:
         ) as cluster,
     ):
         yield cluster
-
-
-def back_up(server: ZooKeeper, name: str = "backup") -> Path:
-    """Copy the data directory of the running server."""
-    return Path(shutil.copytree(server.directory / "data", server.directory / name))
-
-
-def restart_with(server: ZooKeeper, backup: Path | None) -> None:
-    server.stop()
-    shutil.rmtree(server.directory / "data")
-    if backup is not None:
-        shutil.copytree(backup, server.directory / "data")
-    server.start()
 
 
 @contextmanager
@@ -135,7 +122,7 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
     own.create("gone", 1)
     producer = new_producer(own)
     write(producer, "orders", range(10))
-    backup = back_up(own.zookeeper)
+    backup = own.zookeeper.back_up()
 
     own[3].kill()
     own.wait_for_brokers({1, 2})
@@ -156,7 +143,7 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
     used = last_producer_id(own)
     stored = {path: data for path, data in segments(own).items() if "broker-3" not in str(path)}
 
-    restart_with(own.zookeeper, backup)
+    own.zookeeper.restart_with(backup)
     # Broker 3 has evidence of its own only if it saw a change between the backup and its end.
     for number, witnesses in ((1, [1]), (2, [2]), (3, [2, 3])):
         message = refusal(own[number])
@@ -186,7 +173,7 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
 
 @pytest.mark.parametrize("wiped", [True, False], ids=["wiped", "restored"])
 def test_running_brokers_name_the_cause_and_keep_serving(own: Cluster, wiped: bool) -> None:
-    backup = None if wiped else back_up(own.zookeeper)
+    backup = None if wiped else own.zookeeper.back_up()
     cause = "ZooKeeper holds no cluster" if wiped else "ZooKeeper is older than the logs"
     own.create("orders", 2)
     producer = new_producer(own)
@@ -196,7 +183,7 @@ def test_running_brokers_name_the_cause_and_keep_serving(own: Cluster, wiped: bo
     consumer.close()
     cluster_id = own.metadata().cluster_id
 
-    restart_with(own.zookeeper, backup)
+    own.zookeeper.restart_with(backup)
     for member in own.running:
         wait_for("the cause in the log", lambda member=member: cause in member.log())
     assert cause in kavka("doctor", "--bootstrap-server", own[2].bootstrap).stdout
@@ -226,15 +213,15 @@ def test_running_brokers_name_the_cause_and_keep_serving(own: Cluster, wiped: bo
 
 
 def test_running_brokers_use_zookeeper_again_when_its_current_data_returns(own: Cluster) -> None:
-    old = back_up(own.zookeeper, "old")
+    old = own.zookeeper.back_up("old")
     own.create("orders", 1)
     write(new_producer(own), "orders", range(10))
     own.zookeeper.stop()
-    current = back_up(own.zookeeper, "current")
+    current = own.zookeeper.back_up("current")
     # With later zxids than the brokers have seen, the old data accepts their sessions.
     for member in own.running:
         member.pause()
-    restart_with(own.zookeeper, old)
+    own.zookeeper.restart_with(old)
     with znodes(own) as client:
         for write_done in [client.set_async("/consumers", b"") for _ in range(1000)]:
             write_done.get()
@@ -248,7 +235,7 @@ def test_running_brokers_use_zookeeper_again_when_its_current_data_returns(own: 
         wait_for("no broker registers", lambda: not client.get_children("/brokers/ids"))
     assert read(own, "orders") == list(range(10))
 
-    restart_with(own.zookeeper, current)
+    own.zookeeper.restart_with(current)
     for member in own.running:
         wait_for("the return", lambda member=member: "its current data again" in member.log())
     own.wait_for_brokers({1, 2, 3})
@@ -261,9 +248,9 @@ def test_a_broker_that_ran_against_the_old_zookeeper_rejoins(own: Cluster) -> No
     write(new_producer(own), "orders", range(10))
     for number in (3, 2, 1):
         own[number].stop()
-    moved = back_up(own.zookeeper)
+    moved = own.zookeeper.back_up()
     own[3].start().stop()
-    restart_with(own.zookeeper, moved)
+    own.zookeeper.restart_with(moved)
     own[1].start()
     own[2].start()
     assert "kavka cluster rejoin" in refusal(own[3])

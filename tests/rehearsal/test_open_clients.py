@@ -65,8 +65,10 @@ UNPREVENTABLE = {
     losses.file_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.copy_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.salvage: [],
+    losses.long_outage: [".*-transactional fails"],
+    losses.wrong_zookeeper: [_ANY_PRODUCER, _ANY_CONSUMER],
 }
-NOT_ON_KAFKA = (losses.copy_restore, losses.salvage)
+NOT_ON_KAFKA = (losses.copy_restore, losses.salvage, losses.wrong_zookeeper)
 
 
 def matching(pattern: str, findings: set[str]) -> set[str]:

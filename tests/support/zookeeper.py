@@ -3,6 +3,7 @@
 import itertools
 import os
 import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -130,6 +131,18 @@ class ZooKeeper:
             self.process.send_signal(how)
             self.process.wait(30)
             self.process = None
+
+    def back_up(self, name: str = "backup") -> Path:
+        """Copy the data directory, and return the copy."""
+        return Path(shutil.copytree(self.directory / "data", self.directory / name))
+
+    def restart_with(self, backup: Path | None) -> None:
+        """Restart with the data of a backup, which is used up, or without any data."""
+        self.stop()
+        shutil.rmtree(self.directory / "data")
+        if backup is not None:
+            backup.rename(self.directory / "data")
+        self.start()
 
 
 def _own_path(address: str) -> str:

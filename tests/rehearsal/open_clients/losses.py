@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import shutil
+import signal
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -46,10 +47,10 @@ class Stage:
         self.is_kafka = is_kafka
         self._settings = dict(_SETTINGS)
         if is_cluster and not is_kafka:
-            zookeeper = ZooKeeper(directory / "zookeeper")
-            cleanup.callback(zookeeper.stop)
-            zookeeper.start()
-            self._settings["zookeeper.connect"] = zookeeper.address
+            self.zookeeper = ZooKeeper(directory / "zookeeper")
+            cleanup.callback(self.zookeeper.stop)
+            self.zookeeper.start()
+            self._settings["zookeeper.connect"] = self.zookeeper.address
         self.broker = self.add_broker(1)
         self.create_topic()
         self.configure_groups()
@@ -79,6 +80,14 @@ class Stage:
 
     def create_topic(self) -> None:
         eventually(lambda: self.kavka(f"topics create {TOPIC} -p {PARTITIONS}"))
+
+    def move_topic(self, replicas: list[int]) -> None:
+        plan = self.directory / "plan.json"
+        moves = [
+            {"topic": TOPIC, "partition": each, "replicas": replicas} for each in range(PARTITIONS)
+        ]
+        plan.write_text(json.dumps({"version": 1, "partitions": moves}))
+        eventually(lambda: self.kavka(f"reassign execute --reassignment-json-file {plan} --wait"))
 
     def configure_groups(self) -> None:
         for name in SHARE_GROUPS:
@@ -149,10 +158,7 @@ def unclean_election(stage: Stage) -> None:
 
         wait_for("the partitions' state", is_met)
 
-    plan = stage.directory / "plan.json"
-    moves = [{"topic": TOPIC, "partition": each, "replicas": [2, 3]} for each in range(PARTITIONS)]
-    plan.write_text(json.dumps({"version": 1, "partitions": moves}))
-    eventually(lambda: stage.kavka(f"reassign execute --reassignment-json-file {plan} --wait"))
+    stage.move_topic([2, 3])
     follower.stop()
     await_partitions(lambda each: each.isrs == [2])
     with stage.losing(stage.work()):
@@ -222,11 +228,41 @@ def full_disk(stage: Stage) -> None:
     stage.kavka(f"configs alter {entity} --delete-config {limit}")
 
 
+def long_outage(stage: Stage) -> None:
+    """Leave the first request of a transaction unanswered, until its records have timed out."""
+    os.kill(stage.broker.pid, signal.SIGSTOP)
+    stage.fleet.start()
+    impatient = [each for each in stage.fleet.producers if each.library == "librdkafka"]
+    wait_for("timeouts", lambda: all(each.errors for each in impatient), PATIENCE)
+    stage.broker.kill()
+    stage.broker.start()
+
+
+def wrong_zookeeper(stage: Stage) -> None:
+    """Let a broker take records under epochs that the cluster lacks. Kafka has no ZooKeeper."""
+    stray = stage.add_broker(2)
+    stage.move_topic([1, 2])
+    stage.work()
+    saved = stage.zookeeper.back_up()
+    stage.broker.kill()
+    before = stage.fleet.acknowledged()
+    stage.fleet.start()
+    wait_for("records on the stray broker", lambda: stage.fleet.acknowledged() > before, PATIENCE)
+    stray.stop()
+    stage.fleet.write_off(stage.fleet.acknowledged() - before)
+    stage.zookeeper.restart_with(saved)
+    stage.broker.start()
+    settings = " ".join(f"--set {key}={value}" for key, value in stray.settings.items())
+    eventually(lambda: _local(f"cluster rejoin {settings}"))
+    stray.start()
+
+
 def findings_of(case: Callable[[Stage], None], directory: Path, *, is_kafka: bool) -> set[str]:
     """Run a case, print its findings, and return them without their details."""
     directory.mkdir()
+    is_cluster = case in (unclean_election, wrong_zookeeper)
     with contextlib.ExitStack() as cleanup:
-        stage = Stage(directory, cleanup, is_kafka=is_kafka, is_cluster=case is unclean_election)
+        stage = Stage(directory, cleanup, is_kafka=is_kafka, is_cluster=is_cluster)
         try:
             case(stage)
             stage.work()

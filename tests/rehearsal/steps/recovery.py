@@ -52,18 +52,9 @@ def restore_topics(site, load):
         _restore(site, " ".join(f"--topic {name}" for name in site.topics))
 
 
-def _replace_zookeeper_data(site: Cluster, saved: Path | None) -> None:
-    data = site.zookeeper.directory / "data"
-    site.zookeeper.stop()
-    shutil.rmtree(data)
-    if saved:
-        saved.rename(data)
-    site.zookeeper.start()
-
-
 def _save_zookeeper_data(site: Cluster) -> Path:
     site.zookeeper.stop()
-    saved = shutil.copytree(site.zookeeper.directory / "data", site.directory / "saved-zookeeper")
+    saved = site.zookeeper.back_up()
     site.zookeeper.start()
     return saved
 
@@ -78,7 +69,7 @@ def restore_cluster(site, load):
         for disk in site.log_dirs:
             wipe(disk)
         if site.zookeeper.process:
-            _replace_zookeeper_data(site, None)
+            site.zookeeper.restart_with(None)
         site.create_first_users()
         site.start(*site.machines)
         site.configure()
@@ -93,7 +84,7 @@ def restore_cluster(site, load):
 def restore_files(site, load):
     site.stop(*site.machines)
     if site.zookeeper.process:
-        _replace_zookeeper_data(site, _save_zookeeper_data(site))
+        site.zookeeper.restart_with(_save_zookeeper_data(site))
     keys = ""
     if encryption := site.features.get("encryption"):
         keys = f"--encryption-keys {encryption.key_file(site)}"
@@ -173,7 +164,7 @@ def recover_lost_zookeeper(site, load):
     # The manual keeps all clients away. Only those that depend on their group's configs need it.
     if "dead-letters" in site.features:
         load.stop_workers()
-    _replace_zookeeper_data(site, None)
+    site.zookeeper.restart_with(None)
     undo_commands = _recover(site)
     site.create_first_users()
     _start_recovered(site)
@@ -192,7 +183,7 @@ def recover_outdated_zookeeper(site, load):
     for feature in site.features.values():
         feature.use(site)
     site.await_no_leftovers()  # the deleted topic would return with its logs
-    _replace_zookeeper_data(site, saved)
+    site.zookeeper.restart_with(saved)
     undo_commands = _recover(site)
     _start_recovered(site)
     _lift_safeguards(site, undo_commands)
@@ -249,7 +240,7 @@ def rejoin(site, load):
     for broker in site.brokers:
         eventually(functools.partial(site.metadata, broker))
     site.stop(machine)
-    _replace_zookeeper_data(site, saved)
+    site.zookeeper.restart_with(saved)
     site.launch(*others)
     for broker_id in machine.broker_ids:
         site.local(f"cluster rejoin {machine.options_of(broker_id)}")
