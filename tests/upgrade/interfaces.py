@@ -3,7 +3,7 @@
     python -m tests.upgrade.interfaces
 
 adds the lines of the installed version to ``interfaces.txt``. Run it for each release, and never
-remove a line.
+remove a line. The layouts of the private APIs are recorded too.
 """
 
 import inspect
@@ -24,6 +24,7 @@ from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVers
 from tests.support.broker_process import free_port, running_broker
 from tests.support.browser import Browser
 from tests.support.wire import WireClient
+from tests.upgrade import layouts
 
 RELEASED = Path(__file__).with_name("interfaces.txt")
 OUTSIDE_KAVKA_TESTING = (
@@ -39,7 +40,7 @@ OUTSIDE_KAVKA_TESTING = (
 def describe(directory: Path) -> set[str]:
     """Return the lines of the installed version. A broker runs in ``directory`` meanwhile."""
     root = click.Context(cli, info_name="kavka")
-    return {*_commands(root), *_settings(), *_python(), *_served(directory)}
+    return {*_commands(root), *_settings(), *_python(), *_served(directory), *layouts.describe()}
 
 
 def _commands(context: click.Context) -> Iterator[str]:

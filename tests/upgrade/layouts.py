@@ -1,0 +1,46 @@
+"""The wire layouts of the private APIs, which brokers and commands of different releases exchange.
+
+A struct's untagged fields share one line, so any change to them alters a released line. Each tagged
+field has a line of its own, so a new tag only adds a line.
+"""
+
+from collections.abc import Iterator
+
+from kavka.protocol import keys
+from kavka.protocol.schema import Field, Message, Struct
+
+PREFIX = "layout "
+
+
+def describe() -> Iterator[str]:
+    """Return the lines of all private APIs."""
+    for key in keys.PRIVATE:
+        for message in keys.message_classes(key):
+            yield from describe_message(message)
+
+
+def describe_message(message: type[Message]) -> Iterator[str]:
+    for version in range(message.MIN_VERSION, message.MAX_VERSION + 1):
+        encoding = "flexible" if message.is_flexible(version) else "fixed"
+        path = f"{PREFIX}{message.API_KEY} v{version} {encoding} {message.__name__}"
+        yield from _struct(path, message, version)
+
+
+def _struct(path: str, struct: type[Struct], version: int) -> Iterator[str]:
+    untagged = []
+    for field in struct.FIELDS:
+        if not field.present(version):
+            continue
+        text = f"{field.name}:{_type(field, version)}"
+        if field.tag is None:
+            untagged.append(text)
+        else:  # a value that equals the default is not sent
+            yield f"{path} tag {field.tag} {text} default {field.default!r}"
+        if isinstance(field.element, type):
+            yield from _struct(f"{path}.{field.name}", field.element, version)
+    yield " ".join([path, *untagged])
+
+
+def _type(field: Field, version: int) -> str:
+    element = f"[{_type(field.element, version)}]" if isinstance(field.element, Field) else ""
+    return field.kind + element + ("?" if field.nullable(version) else "")
