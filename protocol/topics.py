@@ -20,6 +20,8 @@ FACTOR_SETTINGS: Final = {
 }
 """The broker setting that gives each internal topic its replication factor at creation."""
 
+NO_LEADER: Final = -1  # the leader id of an offline partition
+
 MAX_TOPIC_NAME_LENGTH: Final = 249  # leaves room for "-<partition>.<uuid>-delete" in 255 bytes
 _LEGAL_NAME: Final = re.compile(r"[a-zA-Z0-9._-]+")
 

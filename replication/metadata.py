@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config import limits
 from kavka.protocol.schema import ZERO_UUID
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.partitions.isr import StoredState, isr_without_elr
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
 logger = get_logger("kavka.metadata")
 
-NO_LEADER: Final = -1
 LEADER_DURING_DELETE: Final = -2  # in UpdateMetadata, this leader id removes the partition
 
 

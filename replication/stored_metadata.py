@@ -2,11 +2,11 @@
 
 from contextlib import suppress
 
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication import znodes
 from kavka.replication.controller.request_batch import SECURITY_PROTOCOL_IDS
 from kavka.replication.membership.eviction import read_member
 from kavka.replication.metadata import (
-    NO_LEADER,
     BrokerEndpoint,
     BrokerInfo,
     MetadataCache,

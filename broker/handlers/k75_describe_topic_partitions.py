@@ -25,8 +25,7 @@ from kavka.protocol.messages.k75_describe_topic_partitions import (
     DescribeTopicPartitionsResponsePartition,
     DescribeTopicPartitionsResponseTopic,
 )
-from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
-from kavka.replication.metadata import NO_LEADER
+from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER, topic_name_problem
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker

@@ -25,13 +25,8 @@ from kavka.protocol.messages.k03_metadata import (
     MetadataResponseTopic,
 )
 from kavka.protocol.primitives import uvarint
-from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
-from kavka.replication.metadata import (
-    NO_LEADER,
-    MetadataCache,
-    PartitionState,
-    TopicMetadata,
-)
+from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER, TopicPartition
+from kavka.replication.metadata import MetadataCache, PartitionState, TopicMetadata
 
 _COUNT: Final = Struct(">i")
 _MANY_PARTITIONS: Final = 100  # topics with more partitions are encoded in time slices

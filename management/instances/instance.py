@@ -7,7 +7,7 @@ after a crash.
 
 import re
 from ipaddress import IPv4Address
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Final, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -211,12 +211,6 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
 def loopback_of(host: str) -> str:
     """Return ``host`` if it is a loopback address, and otherwise 127.0.0.1."""
     return host if re.fullmatch(r"127(\.\d+){3}", host) else LOOPBACK
-
-
-def with_changes(instance: Instance, **changes: Any) -> Instance:
-    """Return a validated copy with some fields changed. Raises msgspec.ValidationError."""
-    changed = msgspec.structs.replace(instance, **changes)
-    return msgspec.convert(msgspec.to_builtins(changed, enc_hook=plain), Instance)
 
 
 _RULES: Final = {

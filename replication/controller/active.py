@@ -15,11 +15,11 @@ from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import deleted_epochs, znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.controller.context import NO_STATE, ControllerContext, ControllerPartition
-from kavka.replication.controller.elections import NO_LEADER, ElectionResult
+from kavka.replication.controller.elections import ElectionResult
 from kavka.replication.controller.event_queue import ControllerMoved, Event, EventQueue
 from kavka.replication.controller.operations import Outcome
 from kavka.replication.controller.override_store import OverrideStore

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterator, Sequence
 from typing import Final
 
-from kavka.protocol.topics import TopicPartition
-from kavka.replication.controller.elections import NO_LEADER, LogEnd
+from kavka.protocol.topics import NO_LEADER, TopicPartition
+from kavka.replication.controller.elections import LogEnd
 from kavka.replication.znodes import Registration, StaleReplicasNode, StateNode, TopicNode
 
 NO_STATE: Final = -1  # the version of a state znode that does not exist

@@ -7,9 +7,8 @@
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication.znodes import StateNode
-
-NO_LEADER: Final = -1
 
 
 class ElectionResult(NamedTuple):

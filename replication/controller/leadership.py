@@ -7,11 +7,11 @@ shutdown, reassignments and ElectLeaders requests.
 from collections.abc import Collection, Iterable, Mapping, Set
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.controller import elections
 from kavka.replication.controller.active import ActiveController, Decision
 from kavka.replication.controller.context import ControllerPartition
-from kavka.replication.controller.elections import NO_LEADER, UNKNOWN_END, ElectionResult, LogEnd
+from kavka.replication.controller.elections import UNKNOWN_END, ElectionResult, LogEnd
 from kavka.replication.controller.log_ends import LogEnds
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.request_batch import RequestBatch

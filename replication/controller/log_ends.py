@@ -9,9 +9,9 @@ from typing import Final
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.controller.active import ActiveController
-from kavka.replication.controller.elections import NO_LEADER, LogEnd
+from kavka.replication.controller.elections import LogEnd
 from kavka.replication.controller.request_batch import RequestBatch
 
 OPENED: Final = frozenset({ErrorCode.NONE, ErrorCode.STALE_CONTROLLER_EPOCH})

@@ -21,10 +21,10 @@ from kavka.protocol.messages.k06_update_metadata import (
     UpdateMetadataRequest,
     UpdateMetadataTopicState,
 )
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.controller.context import ControllerContext, LiveBroker, Replica
-from kavka.replication.metadata import LEADER_DURING_DELETE, NO_LEADER
+from kavka.replication.metadata import LEADER_DURING_DELETE
 from kavka.runtime.time_slicing import iterate_in_slices
 
 SECURITY_PROTOCOL_IDS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}

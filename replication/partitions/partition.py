@@ -22,7 +22,7 @@ from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import HeaderFields
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.partitions.isr import (
     NEVER,
     Isr,
@@ -68,7 +68,6 @@ class PartitionTraffic:
         self.failed_fetches = 0  # consumer Fetch requests that returned an error for it
 
 
-NO_LEADER = -1
 NO_EPOCH = -1
 
 CONSUMER_REPLICA_ID = -1

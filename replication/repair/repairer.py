@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication.fetching.absence import Absences
-from kavka.replication.partitions.partition import NO_LEADER, Partition
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.partitions.throttling import ReplicationThrottle
 from kavka.replication.repair.decisions import after_replacement
 from kavka.replication.repair.expired_head import skip_expired_head

@@ -36,14 +36,13 @@ from kavka.protocol.records.batch import (
     read_header,
 )
 from kavka.protocol.schema import ZERO_UUID
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.metadata import LEADER_DURING_DELETE, is_same_topic
 from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.partitions.partition import (
     ACKS_ALL,
     DEFAULT_LAG_MAX,
     NEVER_SYNCED,
-    NO_LEADER,
     Partition,
 )
 from kavka.replication.partitions.purgatory import Purgatory

@@ -12,10 +12,10 @@ from functools import partial
 from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.metadata import is_same_topic
 from kavka.replication.replicas.isr_writer import notify_controller
-from kavka.replication.stale_disks.unclean_start import NO_LEADER, PartitionWithId, update_states
+from kavka.replication.stale_disks.unclean_start import PartitionWithId, update_states
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import StateNode, TopicNode

@@ -24,7 +24,7 @@ log that ends below its checkpointed high watermark has lost its tail, however t
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import deleted_topics, znodes
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.store.base import BadVersion, MetadataStore, NoNode, SetData
@@ -37,7 +37,6 @@ from kavka.storage.directories.log_directories import DataLoss
 
 log = get_logger("kavka.replication")
 
-NO_LEADER = -1
 
 StateChange = Callable[[StateNode], StateNode | None]
 PartitionWithId = tuple[TopicPartition, bytes]  # with the id of its topic

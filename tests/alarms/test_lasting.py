@@ -28,7 +28,7 @@ from kavka.runtime import logged_errors
 from kavka.runtime.standing_problems import Kind, StandingProblems
 from kavka.testing import Kavka
 from tests.alarms.site import doctor
-from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.broker_process import free_port, running_broker, until, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka, on_fixture
 from tests.support.wire import WireClient
@@ -37,10 +37,6 @@ from tests.support.wire import WireClient
 @pytest.fixture(autouse=True)
 def publish_often(monkeypatch) -> None:
     monkeypatch.setattr(logged_errors, "_PUBLISH_INTERVAL_SECONDS", 0.01)
-
-
-async def until(condition):
-    return await asyncio.to_thread(wait_for, "the condition", condition, 10)
 
 
 def store_znodes(broker, bodies: dict[str, bytes]) -> None:

@@ -31,9 +31,3 @@ def in_store(settings: ZooKeeperSettings, scenario: Scenario) -> None:
             await store.close()
 
     asyncio.run(run())
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.01)  # polling interval

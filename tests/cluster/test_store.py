@@ -38,8 +38,8 @@ from kavka.replication.store.zookeeper_client import (
     Request,
 )
 from tests.cluster.proxy import Proxies
-from tests.cluster.stores import ONLY, in_store, store_settings, until
-from tests.support.broker_process import free_port
+from tests.cluster.stores import ONLY, in_store, store_settings
+from tests.support.broker_process import free_port, until
 from tests.support.store_model import StoreMachine
 from tests.support.tls_broker import generate, values
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper

@@ -23,8 +23,8 @@ from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
 from kavka.replication.store.zookeeper_client import ZooKeeperSettings
 from tests.cluster.proxy import Proxies
-from tests.cluster.stores import ONLY, in_store, store_settings, until
-from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.cluster.stores import ONLY, in_store, store_settings
+from tests.support.broker_process import free_port, running_broker, until, wait_for
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]

@@ -1,5 +1,6 @@
 """A broker subprocess, for tests that use real clients, send signals or simulate crashes."""
 
+import asyncio
 import functools
 import os
 import random
@@ -185,3 +186,11 @@ def wait_for(what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
             return result
         time.sleep(min(0.02 + waited / 20, 0.1))  # polls take CPU from what they wait for
     raise AssertionError(f"timed out after {timeout} s waiting for {what}")
+
+
+async def until(condition: Callable[[], T]) -> T:
+    """Run the event loop until ``condition()`` returns a true value, and return that value."""
+    async with asyncio.timeout(30 * TIMEOUT_FACTOR):
+        while not (result := condition()):
+            await asyncio.sleep(0.002)  # polling interval
+    return result

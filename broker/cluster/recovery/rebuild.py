@@ -41,9 +41,8 @@ from kavka.config.volumes import STORE_FILE
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.messages.k30012_append_schemas import TOPIC_CONFIGS as SCHEMAS_CONFIGS
-from kavka.protocol.topics import INTERNAL_TOPICS
+from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER
 from kavka.replication import znodes
-from kavka.replication.controller.elections import NO_LEADER
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration

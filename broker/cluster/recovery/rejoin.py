@@ -14,9 +14,8 @@ from kavka.broker.cluster.recovery.rebuild import RecoveryError, surveyed
 from kavka.broker.cluster.recovery.survey import Copy, Machine, Survey
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.config.broker import BrokerConfig
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import znodes
-from kavka.replication.controller.elections import NO_LEADER
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.stale_disks import rollback
 from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state

@@ -12,12 +12,7 @@ from kavka.replication.store.in_memory import SharedTree
 from kavka.replication.store.mirror import StoreMirror
 from kavka.replication.store.monitor import StoreMonitor
 from kavka.runtime.clock import SystemClock
-
-
-async def until(condition) -> None:
-    async with asyncio.timeout(60):
-        while not condition():
-            await asyncio.sleep(0.001)  # polling interval
+from tests.support.broker_process import until
 
 
 def test_only_the_first_read_waits_for_a_frozen_server() -> None:

@@ -4,8 +4,8 @@ import asyncio
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import time_machine
@@ -25,6 +25,7 @@ from kavka.storage.fs import FileSystem
 from kavka.storage.log.replay import rebuild_producers
 from kavka.storage.maintenance.retention import expire
 from kavka.storage.producers.manager import ProducerStateManager
+from tests.support.broker_process import wait_for
 
 DAY = 86_400
 YEAR = 365 * DAY
@@ -80,13 +81,6 @@ def test_doctor_fails_over_a_jump_only_if_clocks_differ(seconds: tuple[int, ...]
     assert jump.good is good
 
 
-def wait_until(condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.02)
-
-
 def test_nothing_expires_until_a_jump_is_accepted(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, tmp_path: Path
 ) -> None:
@@ -110,7 +104,7 @@ def test_nothing_expires_until_a_jump_is_accepted(
         consumer = Consumer(servers | {"group.id": "g"})
         consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
         log = next(each for each in broker.parts.logs if each.topic_partition == ("t", 0))
-        wait_until(lambda: log.log_end_offset == 2)  # with the commit marker
+        wait_for("the commit marker", lambda: log.log_end_offset == 2)
 
         def kept() -> dict[str, bool]:
             return {
@@ -122,7 +116,7 @@ def test_nothing_expires_until_a_jump_is_accepted(
 
         assert all(kept().values())
         monkeypatch.setattr(clock, "_time_ns", lambda: time.time_ns() + YEAR * 10**9)
-        wait_until(lambda: "clock jumped ahead" in caplog.text)
+        wait_for("the warning", lambda: "clock jumped ahead" in caplog.text)
         command = [sys.executable, "-m", "kavka", "doctor", "--bootstrap-server", broker.bootstrap]
         doctor = subprocess.run(command, capture_output=True, text=True, check=False)
         assert doctor.returncode == 1
@@ -143,7 +137,7 @@ def test_nothing_expires_until_a_jump_is_accepted(
         assert job.now_ms + job.delete_retention_ms > clock.real_wall_ms()  # and so do new ones
 
         monkeypatch.setattr(clock_jumps, "TOLERANCE_MS", 2 * YEAR * 1000)
-        wait_until(lambda: not any(kept().values()))
+        wait_for("the expiry", lambda: not any(kept().values()))
         consumer.close()
 
 
@@ -187,3 +181,32 @@ def test_records_expire_when_their_retention_has_really_elapsed(jump: int, is_ri
         assert [deleted_after(each) for each in (0, 3599)] == [0, 0]
         append()  # to the same segment
         assert [deleted_after(each) for each in (0, 3599, 2)] == [0, 0, 2]
+
+
+def test_a_young_segment_that_becomes_the_oldest_during_the_flush_is_kept() -> None:
+    stepped = SteppedClock()
+    stepped.jump = YEAR
+    with EmbeddedBroker({"log.retention.hours": "1", "log.initial.task.delay.ms": "9999999"}) as b:
+        producer = Producer({"bootstrap.servers": b.bootstrap})
+        logs = b.parts.logs
+
+        def append() -> None:
+            producer.produce("t", b"v", partition=0, timestamp=expiry_time_ms(stepped))
+            assert producer.flush(30) == 0
+
+        async def flush_beside_another_deletion(log) -> None:
+            await asyncio.to_thread(append)
+            log.roll()
+            await logs.flush(log)
+            await expire(logs, log, stepped, lambda _: True)
+
+        append()
+        log = next(each for each in logs if each.topic_partition == ("t", 0))
+        owner = SimpleNamespace(
+            flush=flush_beside_another_deletion, remove_segments=logs.remove_segments
+        )
+        for _ in range(2):  # the first check only notes the old segment
+            check = expire(owner, log, stepped, lambda _: True)
+            asyncio.run_coroutine_threadsafe(check, b.parts.loop).result(30)
+            stepped.elapsed += 3601
+        assert (log.log_start_offset, log.log_end_offset) == (1, 2)

@@ -18,6 +18,7 @@ from kavka.storage.fs import FileSystem
 from kavka.storage.log import bulk_flush
 from kavka.storage.log.truncation import truncate
 from kavka.storage.open_files import OpenFiles
+from tests.support.broker_process import until
 from tests.support.logs import DAY_MS, PartitionDir, append, read_values, topic_config
 from tests.unit.storage.cleaner_support import contents, end_transaction, put
 from tests.unit.storage.manager_support import A0, A1, Disks
@@ -115,12 +116,6 @@ def no_free_descriptors():
         yield
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, limits)
-
-
-async def until(condition):
-    async with asyncio.timeout(30):
-        while not condition():
-            await asyncio.sleep(0.002)
 
 
 def test_a_flush_syncs_every_file_but_opens_one_segment_at_a_time(home):

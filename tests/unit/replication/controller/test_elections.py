@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication.controller.elections import (
-    NO_LEADER,
     ElectionResult,
     LogEnd,
     elect_first,

@@ -14,7 +14,7 @@ from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrTopicError,
     LeaderAndIsrTopicState,
 )
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.controller.active import Decision
 from kavka.replication.controller.context import (
     ControllerContext,
@@ -22,7 +22,7 @@ from kavka.replication.controller.context import (
     ControllerTopic,
     LiveBroker,
 )
-from kavka.replication.controller.elections import NO_LEADER, UNKNOWN_END, LogEnd, may_recover
+from kavka.replication.controller.elections import UNKNOWN_END, LogEnd, may_recover
 from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.request_batch import RequestBatch

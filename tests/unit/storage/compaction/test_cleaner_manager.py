@@ -1,7 +1,5 @@
 """The log cleaner inside a log manager: the events it reacts to, and the files it writes."""
 
-import asyncio
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,11 +13,11 @@ from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
 from kavka.storage.manager import LogManager
+from tests.support.broker_process import until
 from tests.unit.storage.cleaner_support import contents, put
 from tests.unit.storage.manager_support import Disks, disk_done, flushed, need
 
 A, B, C = TopicPartition("a", 0), TopicPartition("b", 0), TopicPartition("c", 0)
-TIMEOUT = 30  # seconds
 FAR_AHEAD = 4_000_000_000_000  # ms since the epoch
 
 
@@ -45,13 +43,6 @@ class Compacting(Disks):
 @pytest.fixture
 def disks(tmp_path: Path) -> Compacting:
     return Compacting(tmp_path)
-
-
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until ``condition()`` is true."""
-    async with asyncio.timeout(TIMEOUT):
-        while not condition():
-            await asyncio.sleep(0.002)
 
 
 def make(manager: LogManager, disks: Compacting, topic_partition: TopicPartition) -> Log:

@@ -17,6 +17,7 @@ from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
 from kavka.storage.fs import DiskSpace, FileSystem
 from kavka.storage.log.log import Log
+from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values
 
 MIB = 1 << 20
@@ -108,13 +109,6 @@ def run(
             await world.logs.stop()
 
     asyncio.run(main())
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    """Run the event loop until ``condition()`` is true, to wait for a thread."""
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.001)
 
 
 # -- produce_reject ---------------------------------------------------------------------------

@@ -20,6 +20,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.truncation import truncate
 from tests import encryption
+from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values
 
 TP = TopicPartition("orders", 0)
@@ -83,12 +84,6 @@ def fill(log: Log, count: int, size: int = 1000, **fields: object) -> None:
     for _ in range(count):
         append(log, f"{log.log_end_offset:06d}" + "x" * size, **fields)  # type: ignore[arg-type]
     log.advance_high_watermark(log.log_end_offset)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.001)
 
 
 async def settled(world: World) -> None:

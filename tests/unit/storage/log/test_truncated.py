@@ -27,6 +27,7 @@ from kavka.storage.log.truncated_files import FileRange, Tail, files_of, load_ta
 from kavka.storage.log.truncation import truncate
 from kavka.storage.maintenance import truncated
 from tests import encryption
+from tests.support.broker_process import until
 from tests.support.logs import DAY_MS, PartitionDir, append, new_manager
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 
@@ -76,11 +77,6 @@ async def running(root: Path, high_watermark: int = 20, **settings: str):
             yield broker
     finally:
         await broker.logs.stop()
-
-
-async def until(condition) -> None:
-    for _ in itertools.takewhile(lambda _: not condition(), itertools.count()):
-        await asyncio.sleep(0.005)
 
 
 @pytest.fixture(autouse=True)

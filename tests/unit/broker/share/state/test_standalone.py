@@ -1,7 +1,6 @@
 """The persister and the share coordinator on a real standalone broker."""
 
 import asyncio
-import time
 
 import pytest
 
@@ -26,6 +25,7 @@ from kavka.protocol.messages.k10_find_coordinator import (
 )
 from kavka.protocol.records.batch import iter_batches, iter_records, read_header
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC as STATE
+from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient
 
 ONE_PARTITION = {"share.coordinator.state.topic.num.partitions": "1"}
@@ -96,13 +96,6 @@ class Node:
 
 def code(error):
     return error and error.code
-
-
-def until(condition):
-    deadline = time.monotonic() + 30
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(0.005)  # polling interval
 
 
 @pytest.fixture
@@ -210,7 +203,7 @@ def test_a_busy_log_is_pruned_without_losing_idle_state(start, monkeypatch):
     node.write(0, (500, 500, ACKNOWLEDGED, 1))
     for offset in range(1, 200):
         node.write(offset)
-    until(lambda: node.log.log_start_offset > 100)
+    wait_for("the pruning", lambda: node.log.log_start_offset > 100)
     node.restart()
     assert node.log.log_start_offset > 100
     assert node.read() == ShareState(1, 0, 199, 1, ((500, 500, ACKNOWLEDGED, 1),))
@@ -229,7 +222,9 @@ def test_periodic_pruning_deletes_the_state_of_deleted_topics(start):
     def live_keys():
         return [key[5:21] for key, value in dict(node.records()).items() if value]
 
-    until(lambda: node.log.log_start_offset >= 2 and live_keys() == [node.key.topic_id])
+    wait_for(
+        "the pruning", lambda: node.log.log_start_offset >= 2 and live_keys() == [node.key.topic_id]
+    )
     assert node.summary().start_offset == 2
 
 
@@ -264,7 +259,9 @@ def test_find_coordinator_and_the_five_apis(start):
         assert call(Operation.READ).code is ErrorCode.NOT_COORDINATOR
         assert STATE not in node.broker.metadata.topics
         assert find(6, coordinator_key(key)) == [(0, 1)]
-        until(lambda: not isinstance(call(Operation.READ_SUMMARY), KafkaError))
+        wait_for(
+            "the coordinator", lambda: not isinstance(call(Operation.READ_SUMMARY), KafkaError)
+        )
         assert call(Operation.INITIALIZE, ShareState(2, UNKNOWN, 5, UNKNOWN, ())) is None
         batches = (StateBatch(8, 9, ACKNOWLEDGED, 1),)
         assert call(Operation.WRITE, ShareState(2, 3, 6, 2, batches)) is None
