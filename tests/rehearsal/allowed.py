@@ -63,8 +63,15 @@ ALLOWED = [
     Allowed(
         "recover-.*|restore-files",
         "open-clients",
-        "-transactional fails: .*(?i:invalid_?txn_?state|fenced)",
+        "-transactional fails: .*(?i:invalid_?txn_?state|fenced|timed out)",
         "operations.md#clients-during-a-recovery",
+    ),
+    # It dies if a broker stops during its FindCoordinator request.
+    Allowed(
+        ".*",
+        "open-clients",
+        "aiokafka-transactional fails: .*KafkaConnectionError",
+        "reference/operations.md#running-clients",
     ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]

@@ -38,6 +38,10 @@ def by_hand(site: Site) -> bool:
     return isinstance(site, Cluster)
 
 
+def is_outdated(site: Site) -> bool:
+    return by_hand(site) and site.machines[0].program is not site.program
+
+
 def standalone(site: Site) -> bool:
     return len(site.brokers) == 1
 

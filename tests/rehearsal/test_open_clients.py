@@ -65,7 +65,7 @@ UNPREVENTABLE = {
     losses.file_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.copy_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.salvage: [],
-    losses.long_outage: [".*-transactional fails"],
+    losses.long_outage: ["(librdkafka|kafka-python|aiokafka)-transactional fails"],
     losses.wrong_zookeeper: [_ANY_PRODUCER, _ANY_CONSUMER],
 }
 NOT_ON_KAFKA = (losses.copy_restore, losses.salvage, losses.wrong_zookeeper)

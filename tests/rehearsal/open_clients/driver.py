@@ -195,6 +195,9 @@ class Aiokafka(Client):
         """Do nothing, because starting the producer has done it."""
 
     async def begin(self):
+        sender = self.client._sender.sender_task
+        if sender.done():
+            sender.result()  # raises the cause, where the producer would only assert its state
         await self.client.begin_transaction()
 
     async def commit(self):

@@ -5,12 +5,8 @@ import re
 from tests.rehearsal.cluster import Cluster, Machine, wipe
 from tests.rehearsal.instance import BROKERS_MAX
 from tests.rehearsal.site import eventually, logs_in
-from tests.rehearsal.step import by_hand, has, replicated, standalone, step
+from tests.rehearsal.step import by_hand, has, is_outdated, replicated, standalone, step
 from tests.rehearsal.steps.partitions import execute, move_all_to, replicate_all, spread
-
-
-def is_outdated(site) -> bool:
-    return by_hand(site) and site.machines[0].program is not site.program
 
 
 def one_broker_each(site) -> bool:
