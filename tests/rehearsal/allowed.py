@@ -73,6 +73,13 @@ ALLOWED = [
         "aiokafka-transactional fails: .*KafkaConnectionError",
         "reference/operations.md#running-clients",
     ),
+    # On a busy machine, even a standalone broker's restart can outlast a request's timeout.
+    Allowed(
+        ".*",
+        "open-clients",
+        "kafka-python-transactional hangs: it dropped a request",
+        "reference/operations.md#running-clients",
+    ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 

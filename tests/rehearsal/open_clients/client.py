@@ -33,6 +33,8 @@ class Client:
         self.successes = 0  # since the last resume()
         self.errors: list[str] = []  # likewise
         self._log = directory / f"{self.name}.log"
+        self._log.touch()
+        self._log_size = 0  # at the last resume()
         self._is_paused = False
         self._busy = threading.Lock()
         self._stopping = threading.Event()
@@ -57,7 +59,12 @@ class Client:
     def resume(self) -> None:
         self.successes = 0
         self.errors = []
+        self._log_size = self._log.stat().st_size
         self._is_paused = False
+
+    @property
+    def has_dropped_request(self) -> bool:
+        return driver.DROPPED_REQUEST.encode() in self._log.read_bytes()[self._log_size :]
 
     def pause(self) -> None:
         """Let the current round be the last for now."""

@@ -7,6 +7,7 @@ response ``ok VALUE…`` or ``error TEXT``.
 
 import asyncio
 import inspect
+import logging
 import os
 import ssl
 import sys
@@ -21,6 +22,8 @@ import kafka
 TOPIC = "events"
 _TIMEOUT = 31  # seconds; just above the libraries' request timeouts
 _MECHANISM = "SCRAM-SHA-512"
+DROPPED_REQUEST = "trying to find a node to send a transactional request"
+"""kafka-python's only sign that it has dropped a request, for which the application may wait."""
 
 
 def librdkafka_settings(bootstrap, ca_file="", password=""):
@@ -139,6 +142,9 @@ class Librdkafka(Client):
 
 class KafkaPython(Client):
     def open(self, name):
+        handler = logging.StreamHandler()
+        handler.addFilter(lambda record: DROPPED_REQUEST in record.getMessage())
+        logging.getLogger("kafka.producer.sender").addHandler(handler)
         keywords = _keywords(self.role, name, *self.connection)
         match self.role:
             case "admin":

@@ -122,7 +122,8 @@ class Fleet:
         _comes_true(lambda: all(len(each.errors) > _ERRORS_MAX for each in behind()), seconds)
         broken = behind()
         for each in broken:
-            verdict = f"fails: {each.errors[-1][:300]}" if each.errors else "hangs: no error"
+            cause = "it dropped a request" if each.has_dropped_request else "no error"
+            verdict = f"fails: {each.errors[-1][:300]}" if each.errors else f"hangs: {cause}"
             self._report(f"{each.name} {verdict}")
         self._stop(broken)
         for each in broken:

@@ -20,7 +20,7 @@ from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.kafka_node import KafkaNode
 from tests.support.zookeeper import ZooKeeper
 
-_SETTINGS = {
+SETTINGS = {
     "auto.create.topics.enable": "false",
     "default.replication.factor": "1",
     "offsets.topic.num.partitions": "1",
@@ -45,7 +45,7 @@ class Stage:
         self.findings: list[str] = []
         self._cleanup = cleanup
         self.is_kafka = is_kafka
-        self._settings = dict(_SETTINGS)
+        self._settings = dict(SETTINGS)
         if is_cluster and not is_kafka:
             self.zookeeper = ZooKeeper(directory / "zookeeper")
             cleanup.callback(self.zookeeper.stop)
