@@ -3,16 +3,16 @@
 import functools
 import os
 import re
-from collections.abc import Container, Mapping
-from pathlib import Path
+from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from kavka.cli.options import OwnOption, reject_options
-from kavka.cli.output import sanitize, shell_words
+from kavka.cli.output import sanitize, shell_words, warn_once
 from kavka.cli.script_mode import is_script
 from kavka.config.option import ConfigError
+from kavka.runtime.addresses import are_disjoint, format_address
 from kavka.runtime.children import CONTEXT_ENV
 
 if TYPE_CHECKING:
@@ -22,7 +22,12 @@ CONSOLE_URL: Final = "console.url"
 CONSOLE_TOKEN: Final = "console.token"
 
 _META_KEY: Final = "kavka.context"
-_STORES: Final = ("ssl.truststore.location", "ssl.keystore.location")
+# A command with one of these would move the application's offsets, or fence the application.
+_IDENTITIES: Final = {
+    "group.id": "To consume in a group, use --group",
+    "group.instance.id": "To be a static member, set it with --command-property",
+    "transactional.id": "This command uses no transactions",
+}
 _ADVISED_COMMAND: Final = (
     r"\bkavka (?=(acls|certs replace|cluster (replicate|spread|unregister)|configs (--)?"
     r"(alter|describe)|doctor|elect|groups|listeners|reassign|records|topics|transactions|users)\b)"
@@ -56,19 +61,53 @@ class ClusterContext:
         return None if any(options.values()) else self
 
     @functools.cached_property
-    def values(self) -> dict[str, str]:
-        """The client properties, which always name the brokers. Raises ConfigError."""
+    def _stored(self) -> dict[str, str]:
         values = _read_instance(self.name) if self.is_instance else _read_client_file(self.name)
         if not values.get("bootstrap.servers"):
             raise ConfigError("", f"The context {self.name} must set bootstrap.servers")
         self.advised_options = self.arguments()
         return values
 
-    def settings(self) -> "ClientSettings":
+    @functools.cached_property
+    def values(self) -> dict[str, str]:
+        """The client properties, which always name the brokers. Raises ConfigError."""
+        return self._values_with({})
+
+    def _values_with(self, overrides: Mapping[str, str]) -> dict[str, str]:
+        from kavka.client.librdkafka_settings import as_java
+
+        lent = {name: value for name, value in self._stored.items() if name not in _IDENTITIES}
+        return as_java({**lent, **overrides}, warn_once)
+
+    def settings(self, overrides: Mapping[str, str] | None = None) -> "ClientSettings":
         """Return the settings for connections to the brokers. Raises ConfigError."""
         from kavka.client.settings import parse_settings
 
-        return parse_settings(self.values)
+        return parse_settings(self._values_with(overrides) if overrides else self.values)
+
+    @property
+    def description(self) -> str:
+        """The name and the brokers. Raises ConfigError."""
+        return f"{self.name} ({self.values['bootstrap.servers']})"
+
+    def warn_if_it_overrides(self, variable: str, named: str, own: str, option: str) -> None:
+        """Warn if $KAVKA_CONTEXT wins over a variable whose addresses are not the context's own.
+
+        A test or a Makefile may set that variable, in a shell that has exported the context.
+        """
+        if named.strip() and not self.is_option and are_disjoint(named, own):
+            warn_once(
+                f"this command ignores {variable} and acts on {self.description}, which "
+                f"{CONTEXT_ENV} selects. For the other cluster, unset {CONTEXT_ENV} or use {option}"
+            )
+
+    def warn_of_identities(self, names: Iterable[str]) -> None:
+        """Say which of these identities of an application are in the file, and left out."""
+        for name in filter(self._stored.get, names):
+            warn_once(
+                f"leaving out {name}={self._stored[name]} of {self.name}, because it belongs to "
+                f"the application. {_IDENTITIES[name]}"
+            )
 
     def note_password(self, user: str, password: str, mechanisms: Container[str]) -> None:
         """Put a new password into an instance's client files, or warn of an outdated login."""
@@ -82,8 +121,8 @@ class ClusterContext:
             settings = ClusterContext(file, is_option=False).settings()
         own_user, own_password = settings.user_and_password or (None, None)
         if user == own_user and password != own_password:
-            warning = f"Warning: {file} still has the previous password. Edit its sasl.jaas.config"
-            click.echo(sanitize(warning), err=True)
+            name = "sasl.jaas.config" if self._stored.get("sasl.jaas.config") else "sasl.password"
+            warn_once(f"{file} still has the previous password. Edit its {name}")
 
 
 def _store_password(name: str, user: str, password: str) -> str:
@@ -106,15 +145,10 @@ def _store_password(name: str, user: str, password: str) -> str:
 
 
 def _read_client_file(path: str) -> dict[str, str]:
-    """Read a client file. It may have been copied from another host, along with its stores."""
-    from kavka.client.settings import read_file
+    from kavka.client.client_file import BROKER_LIST, read_client_file
 
-    values = {name: value.strip() for name, value in read_file(path).items()}
-    directory = Path(path).parent
-    for name, location in values.items():
-        if name.endswith(_STORES) and location:
-            candidates = directory / location, directory / Path(location).name
-            values[name] = str(next(filter(os.path.exists, candidates), location))
+    values = read_client_file(path, warn_once, prefers_own_directory=True)
+    values["bootstrap.servers"] = values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
     return values
 
 
@@ -123,7 +157,6 @@ def _read_instance(name: str) -> dict[str, str]:
     from kavka.management.instances import process, security
     from kavka.management.instances.errors import InstanceError
     from kavka.management.instances.home import Home
-    from kavka.runtime.addresses import format_address
     from kavka.security.tls.client_files import Login
 
     try:

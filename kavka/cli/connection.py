@@ -6,14 +6,14 @@ Kafka errors and connection failures become a one-line message on standard error
 
 import functools
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
 from kavka.cli.cluster_context import CONTEXT, ClusterContext, selected_context
-from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words
+from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words, warn_once
 from kavka.cli.script_mode import is_script
 from kavka.cli.service_variables import (
     CONSOLE_ENV,
@@ -22,7 +22,7 @@ from kavka.cli.service_variables import (
     other_services,
 )
 from kavka.config.option import ConfigError
-from kavka.runtime.addresses import format_address
+from kavka.runtime.addresses import are_disjoint, format_address, with_default_port
 from kavka.runtime.children import CONTEXT_ENV
 
 if TYPE_CHECKING:
@@ -83,35 +83,64 @@ class ConnectionOptions(NamedTuple):
 
     def settings(self) -> "ClientSettings":
         """Return the client settings for these options. Raises ConfigError if they are invalid."""
-        from kavka.client.settings import parse_settings, read_file
+        from kavka.client.librdkafka_settings import as_java
+        from kavka.client.settings import parse_settings
 
         if self.context:
-            values = self.context.values | self.properties
-        else:
-            file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
-            values = (read_file(file) if file else {}) | self.properties
-            if self.selected:  # without these options, pasted advice would act on the context
-                self.selected.advised_options = self.arguments()
+            warn_of_overridden_brokers(self.context)
+            return self.context.settings(self.properties)
+        if self.selected:  # without these options, pasted advice would act on the context
+            self.selected.advised_options = self.arguments()
+        values = as_java(self._values_without_context(), warn_once)
+        return parse_settings(values, self.servers or self._default_servers(values))
+
+    def _values_without_context(self) -> dict[str, str]:
+        from kavka.client.client_file import read_client_file
+
+        file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
+        values = (read_client_file(file, warn_once) if file else {}) | self.properties
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
-        if uses_sasl and "sasl.jaas.config" not in values and not self.context:
+        if uses_sasl and "sasl.jaas.config" not in values:
             from kavka.config import images, variables
 
             if variables.kafka_env_enabled(os.environ):
                 values["sasl.jaas.config"] = images.client_login(os.environ) or ""
-        servers = self.servers
-        if not (servers or values.get("bootstrap.servers", "").strip() or is_script()):
-            if self.selected:
-                raise click.UsageError(
-                    f"The client properties override {CONTEXT_ENV}, but name no brokers. Set "
-                    "bootstrap.servers, or add --bootstrap-server"
-                )
-            servers = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
-        return parse_settings(values, servers)
+        return values
+
+    def _default_servers(self, values: Mapping[str, str]) -> str | None:
+        """Return the brokers for properties that lack ``bootstrap.servers``. Raises UsageError."""
+        from kavka.client.client_file import BROKER_LIST
+
+        if values.get("bootstrap.servers", "").strip() or is_script():
+            return None
+        if not self.selected:
+            named = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
+            return named or values.get(BROKER_LIST)
+        if not values.get(BROKER_LIST):
+            raise click.UsageError(
+                f"The client properties override {CONTEXT_ENV}, but name no brokers. Set "
+                "bootstrap.servers, or add --bootstrap-server"
+            )
+        return values[BROKER_LIST]
 
     def names_brokers(self, settings: "ClientSettings") -> bool:
         """Return whether the user chose the brokers in ``settings``, or they are the default."""
-        named = self.servers or settings.values.get("bootstrap.servers")
-        return bool(named or os.environ.get(BOOTSTRAP_SERVER_ENV))
+        from kavka.client.client_file import BROKER_LIST
+
+        in_properties = settings.values.get("bootstrap.servers") or settings.values.get(BROKER_LIST)
+        return bool(self.servers or in_properties or os.environ.get(BOOTSTRAP_SERVER_ENV))
+
+    def cluster_for_prompt(self) -> str:
+        """Return the words that name the cluster in a prompt, if the command line does not."""
+        if not self.context or self.context.is_option:
+            return ""
+        warn_of_overridden_brokers(self.context)
+        return sanitize(f" on {self.context.description}")
+
+    def warn_of_identities(self, *names: str) -> None:
+        """Say which of these properties the context has, but does not lend."""
+        if self.context:
+            self.context.warn_of_identities(each for each in names if each not in self.properties)
 
     async def warn_of_variables(self, settings: "ClientSettings") -> None:
         """Name the brokers in ``settings`` if a variable suggests another cluster."""
@@ -166,13 +195,24 @@ def _overrides_variable(settings: "ClientSettings") -> bool:
 
     Addresses decide, because the properties' credentials must not reach another cluster.
     """
-
-    named = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
+    named = os.environ.get(BOOTSTRAP_SERVER_ENV, "")
     used = ",".join(format_address(*each) for each in settings.servers)
-    one, other = (
-        set(s.lower().replace("localhost", "127.0.0.1").split(",")) for s in (named, used)
-    )
-    return bool(named and settings.values.get("bootstrap.servers")) and one.isdisjoint(other)
+    return bool(named and settings.values.get("bootstrap.servers")) and are_disjoint(named, used)
+
+
+def warn_of_overridden_brokers(context: ClusterContext) -> None:
+    """Warn if $KAVKA_CONTEXT wins over a variable with other brokers. Raises ConfigError."""
+    from kavka.client.client_file import BROKER_LIST, read_client_file
+
+    own = context.values["bootstrap.servers"]
+    named = os.environ.get(BOOTSTRAP_SERVER_ENV, "")
+    context.warn_if_it_overrides(BOOTSTRAP_SERVER_ENV, named, own, "-b")
+    file = os.environ.get(COMMAND_CONFIG_ENV)
+    if file and not context.is_option:
+        with suppress(ConfigError):
+            values = read_client_file(file, warn=lambda _: None)
+            named = values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
+            context.warn_if_it_overrides(COMMAND_CONFIG_ENV, named, own, "--command-config")
 
 
 def has_cluster_variable() -> bool:
@@ -237,9 +277,9 @@ async def warn_of_local_target(cluster_id: str | None, target: str) -> None:
 def warn_of_ignored(variable: str, target: str) -> None:
     """Name the target of a command that does not use the cluster in a variable."""
     if variable == REGISTRY_URL_ENV:  # the command may still take its schemas from there
-        _warn_once(f"{variable} selects only the registry, and this command acts on {target}")
+        warn_once(f"{variable} selects only the registry, and this command acts on {target}")
     else:
-        _warn_once(f"this command ignores {variable} and acts on {target}")
+        warn_once(f"this command ignores {variable} and acts on {target}")
 
 
 def warn_of_mismatch(service: str, its_id: str | None, brokers_id: str | None) -> None:
@@ -247,26 +287,10 @@ def warn_of_mismatch(service: str, its_id: str | None, brokers_id: str | None) -
     from kavka.client.identity import ids_differ
 
     if ids_differ(its_id, brokers_id):
-        _warn_once(
+        warn_once(
             f"this command uses {service}, which belongs to another cluster ({its_id}) than the "
             f"brokers ({brokers_id})"
         )
-
-
-def _warn_once(message: str) -> None:
-    text = sanitize(f"Warning: {message}")
-    context = click.get_current_context(silent=True)
-    if context is not None and text not in context.meta:  # a command may connect several times
-        context.meta[text] = True
-        click.echo(text, err=True)
-
-
-def with_default_port(servers: str) -> str:
-    """Add Kafka's port to each address in a list that has none."""
-    return ",".join(
-        f"{each}:9092" if each and ":" not in each.rpartition("]")[2] else each
-        for each in map(str.strip, servers.split(","))
-    )
 
 
 def unknown_topic_error(message: str) -> click.ClickException:

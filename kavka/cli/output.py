@@ -29,6 +29,15 @@ def sanitize(text: str) -> str:
     return _CONTROL.sub(_escape, text)
 
 
+def warn_once(message: str) -> None:
+    """Print a warning, unless the running command has already printed it."""
+    text = sanitize(f"Warning: {message}")
+    context = click.get_current_context(silent=True)
+    if context is not None and text not in context.meta:  # a command may connect several times
+        context.meta[text] = True
+        click.echo(text, err=True)
+
+
 def _escape(match: re.Match[str]) -> str:
     return match[0].encode("unicode_escape").decode()
 

@@ -2,7 +2,7 @@
 
 Files written for Kafka's tools work unchanged: the setting names, line continuations and JAAS
 syntax are Java's, and stores may be JKS, PKCS12 or PEM. Settings unrelated to connecting are
-ignored.
+ignored. :mod:`kavka.client.client_file` also reads librdkafka's files.
 """
 
 import asyncio
@@ -37,6 +37,8 @@ if TYPE_CHECKING:
 
 CLIENT_ID: Final = "kavka"
 DEFAULT_SERVERS: Final = "127.0.0.1:9092"
+ADDITIONAL_AUTHORITIES: Final = "ssl.additional.certificates"
+"""The private property with CAs in PEM format that are trusted along with the system's."""
 _PROTOCOLS: Final = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 _BEARER: Final = "OAUTHBEARER"
 _SERVER: Final = re.compile(r"(?:[A-Za-z][A-Za-z0-9_]*://)?(?:\[([^\]]+)\]|([^:\[\]/\s]*)):(\d+)")
@@ -76,7 +78,12 @@ class ClientSettings(NamedTuple):
 
 
 def read_file(path: str) -> dict[str, str]:
-    """Read a client properties file. Raises ConfigError."""
+    """Read a file of Java properties. Raises ConfigError."""
+    return parse_file(path, read_file_text(path))
+
+
+def read_file_text(path: str) -> str:
+    """Read and decode a properties file. Raises ConfigError."""
     try:
         with open(path, "rb") as file:
             data = file.read(_FILE_BYTES_MAX + 1)
@@ -85,7 +92,15 @@ def read_file(path: str) -> dict[str, str]:
     if len(data) > _FILE_BYTES_MAX:
         raise ConfigError("", f"{path} is too large for a client properties file")
     try:
-        return {each.name: each.value for each in properties.parse(properties.decode(data))}
+        return properties.decode(data)
+    except properties.PropertiesError as error:
+        raise ConfigError("", f"Cannot parse {path}: {error}") from None
+
+
+def parse_file(path: str, text: str) -> dict[str, str]:
+    """Parse the text of the properties file at ``path``. Raises ConfigError."""
+    try:
+        return {each.name: each.value for each in properties.parse(text)}
     except properties.PropertiesError as error:
         raise ConfigError("", f"Cannot parse {path}: {error}") from None
 
@@ -142,7 +157,8 @@ def _login(mechanism: str, values: Mapping[str, str]) -> jaas.JaasEntry:
     if not text:
         raise ConfigError(
             "sasl.jaas.config",
-            f"sasl.mechanism={mechanism} requires sasl.jaas.config with a username",
+            f"sasl.mechanism={mechanism} requires sasl.jaas.config with a username, or "
+            "sasl.username and sasl.password",
         )
     try:
         entry = jaas.parse_one(text)
@@ -295,7 +311,15 @@ def load_tls(settings: ClientSettings) -> "LoadedContext":
     """Return the client's TLS context with its certificates. *Blocks*. Raises ConfigError."""
     from kavka.security.tls.context import client_context
 
-    return client_context(_tls_options(settings.values))
+    loaded = client_context(_tls_options(settings.values))
+    add_authorities(loaded.context, settings.values)
+    return loaded
+
+
+def add_authorities(context: "SSLContext", values: Mapping[str, str]) -> None:
+    """Let a context that trusts the system's CAs also trust those that the settings add."""
+    if values.get(ADDITIONAL_AUTHORITIES) and not has_trust_store(values):
+        context.load_verify_locations(cadata=values[ADDITIONAL_AUTHORITIES])
 
 
 def _tls_options(values: Mapping[str, str]) -> "Options":

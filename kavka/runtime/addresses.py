@@ -23,6 +23,31 @@ def format_address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def with_default_port(servers: str) -> str:
+    """Add Kafka's port to each address in a list that has none."""
+    return ",".join(
+        f"{each}:9092" if each and ":" not in each.rpartition("]")[2] else each
+        for each in map(str.strip, servers.split(","))
+    )
+
+
+def are_disjoint(one: str, other: str) -> bool:
+    """Return whether two lists of addresses or URLs have no host and port in common.
+
+    Only the text decides: no name is looked up.
+    """
+    return _endpoints(one).isdisjoint(_endpoints(other))
+
+
+def _endpoints(addresses: str) -> set[str]:
+    found = set()
+    for each in addresses.lower().split(","):
+        authority = each.strip().rpartition("://")[2].partition("/")[0]
+        address = with_default_port(authority.rpartition("@")[2])
+        found.add(address.replace("localhost", "127.0.0.1"))
+    return found - {""}
+
+
 def is_loopback(host: str) -> bool:
     """Return whether a host is ``localhost`` or a loopback address.
 

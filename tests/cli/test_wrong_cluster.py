@@ -1,6 +1,7 @@
 """Commands act on the cluster that the user chose, although another one runs on this host."""
 
 import asyncio
+import io
 import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -214,6 +215,46 @@ def test_a_context_beats_the_other_variables(dev, prod, stranger, monkeypatch):
     monkeypatch.delenv("KAVKA_COMMAND_CONFIG")
     assert "bob" in output(f"users list -b {prod.bootstrap}")
     assert not stranger.seen
+
+
+@pytest.mark.parametrize(
+    ("variable", "line"),
+    [
+        ("BOOTSTRAP_SERVER", "topics list"),
+        ("BOOTSTRAP_SERVER", "doctor"),
+        ("BOOTSTRAP_SERVER", "tasks list"),
+        ("BOOTSTRAP_SERVER", "copy --to ./backup --dry-run"),
+        ("COMMAND_CONFIG", "topics list"),
+        ("CONSOLE", "tasks list"),
+        ("SCHEMA_REGISTRY_URL", "schemas list"),
+    ],
+)
+def test_an_exported_context_names_the_variable_that_it_overrides(
+    prod, stranger, monkeypatch, variable, line
+):
+    other = stranger.url.removeprefix("http://")
+    Path("other").write_text(f"bootstrap.servers={other}")
+    own, rival = {
+        "BOOTSTRAP_SERVER": (secured.sasl_address(prod).replace("127.0.0.1", "localhost"), other),
+        "COMMAND_CONFIG": ("prod/client", "other"),
+        "CONSOLE": (url(prod, CONSOLE, "https") + "/", stranger.url),
+        "SCHEMA_REGISTRY_URL": (url(prod, REGISTRY, "https"), stranger.url),
+    }[variable]
+    monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
+    monkeypatch.setenv(f"KAVKA_{variable}", own)
+    assert "Warning" not in run(*line.split()).stderr
+    monkeypatch.setenv(f"KAVKA_{variable}", rival)
+    warnings = run(*line.split()).stderr
+    cluster = f"prod/client ({secured.sasl_address(prod)})"
+    assert warnings.count(f"ignores KAVKA_{variable} and acts on {cluster}") == 1
+    assert "unset KAVKA_CONTEXT" in warnings
+    assert not stranger.seen
+
+
+def test_a_confirmation_names_an_exported_context(prod, monkeypatch):
+    monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    assert f"on prod/client ({secured.sasl_address(prod)})?" in output("acls remove -t orders")
 
 
 def test_options_override_the_variable_without_its_credentials(dev, stranger, monkeypatch):

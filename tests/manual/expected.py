@@ -171,7 +171,7 @@ EXPECTED = {
     "README.md#a-managed-cluster": Expected(
         f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed",
         by_hand={
-            "export KAVKA_CONTEXT=$PWD/orders/java-client.properties": (
+            "echo 'from the laptop' | kavka produce notes --context orders/java-client.properties": (
                 "cp -r .kavka/instances/orders/certs/public orders"
             )
         },

@@ -281,7 +281,8 @@ def acls(
                 "ACLs."
             )
         return connection.run(lambda client: _add(client, rules))
-    return connection.run(lambda client: _remove(client, rules, force))
+    place = connection.cluster_for_prompt()
+    return connection.run(lambda client: _remove(client, rules, force, place))
 
 
 def _entries(
@@ -414,7 +415,7 @@ def _parts(entry: _Entry) -> tuple[str, str, str, str]:
     return entry.principal, entry.operation, entry.permission, entry.host
 
 
-async def _remove(cluster: "ClusterClient", rules: _AclsByResource, force: bool) -> int:
+async def _remove(cluster: "ClusterClient", rules: _AclsByResource, force: bool, place: str) -> int:
     from kavka.client.admin.acls import AclFilter, delete_acls
 
     for resource, entries in rules.items():
@@ -430,12 +431,10 @@ async def _remove(cluster: "ClusterClient", rules: _AclsByResource, force: bool)
             )
             for entry in entries
         ] or [AclFilter(resource.kind, resource.name, resource.pattern)]
-        question = f"Are you sure you want to delete all ACLs for resource filter `{resource}`?"
+        target = f"resource filter `{resource}`{place}"
+        question = f"Are you sure you want to delete all ACLs for {target}?"
         if entries:
-            question = (
-                f"Are you sure you want to remove ACLs: \n {_lines(entries)} from resource filter "
-                f"`{resource}`?"
-            )
+            question = f"Are you sure you want to remove ACLs: \n {_lines(entries)} from {target}?"
         if force or _confirmed(question):
             deleted = await delete_acls(cluster, filters)
             summary = f"{len(deleted)} ACLs were removed from resource filter `{resource}`"

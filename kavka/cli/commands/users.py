@@ -204,7 +204,7 @@ def set_password(
     any_password: bool,
 ) -> int:
     """Create the user NAME or change the user's password."""
-    password = _password(name, password_file)
+    password = _password(name, password_file, target.connection)
     if not any_password:
         from kavka.security import password_rules
 
@@ -323,13 +323,10 @@ def password_change(
     return CredentialChange(name, mechanism.code, Upsertion(iterations, salt, salted))
 
 
-def _password(name: str, file: str | None) -> str:
+def _password(name: str, file: str | None, connection: ConnectionOptions) -> str:
     if file is None and sys.stdin.isatty():
-        return str(
-            click.prompt(
-                f"Password for {name}", hide_input=True, confirmation_prompt="Repeat the password"
-            )
-        )
+        prompt = f"Password for {name}{connection.cluster_for_prompt()}"
+        return str(click.prompt(prompt, hide_input=True, confirmation_prompt="Repeat the password"))
     return read_password(file or "-")
 
 

@@ -30,8 +30,9 @@ from kavka.cli.connection import (
     unknown_topic_error,
     warn_of_ignored,
     warn_of_mismatch,
+    warn_of_overridden_brokers,
 )
-from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize, shell_words
+from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize, shell_words, warn_once
 from kavka.cli.service_variables import CA_FILE_ENV, CONSOLE_ENV, TOKEN_ENV, other_services
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
@@ -262,10 +263,12 @@ class ConsoleClient:
         file = os.environ.get(COMMAND_CONFIG_ENV)
         if not file:
             return True
-        from kavka.client.settings import read_file, verifies_hostname
+        from kavka.client.client_file import read_client_file
+        from kavka.client.librdkafka_settings import as_java
+        from kavka.client.settings import verifies_hostname
 
         try:
-            return verifies_hostname(read_file(file))
+            return verifies_hostname(as_java(read_client_file(file, warn_once), warn_once))
         except ConfigError as error:  # the console needs nothing else from the file
             click.echo(sanitize(f"Warning: ignoring {COMMAND_CONFIG_ENV}: {error}"), err=True)
             return True
@@ -389,6 +392,9 @@ class _ContextConsole(ConsoleClient):
         from kavka.client.identity import probe_brokers
 
         settings = self._context.settings()
+        warn_of_overridden_brokers(self._context)
+        named = os.environ.get(CONSOLE_ENV, "")
+        self._context.warn_if_it_overrides(CONSOLE_ENV, named, self._url, "--console URL")
         if settings.user_and_password and self._url.startswith("https://") and not self._token:
             self._log_in(*settings.user_and_password)
         if not self._context.is_instance and (its_id := self._cluster_id()):
@@ -412,10 +418,14 @@ class _ContextConsole(ConsoleClient):
         return CONSOLE_TOKEN, self._context.values.get(CONSOLE_TOKEN, "")
 
     def _tls_context(self) -> "ssl.SSLContext":
-        from kavka.client.settings import has_trust_store, tls_context
+        from kavka.client.settings import add_authorities, has_trust_store, tls_context
 
-        if self._ca_file is not None or not has_trust_store(self._context.values):
+        if self._ca_file is not None:
             return super()._tls_context()
+        if not has_trust_store(self._context.values):
+            tls = super()._tls_context()
+            add_authorities(tls, self._context.values)
+            return tls
         tls = tls_context(self._context.settings())
         tls.check_hostname = self._verifies_hostname()
         return tls

@@ -39,11 +39,13 @@ def registry_client(
     client file. ``uses_brokers`` is false for a command that needs only the registry.
     """
     from kavka.client.registry.client import RegistryClient
-    from kavka.client.registry.transport import URL
+    from kavka.client.registry.transport import URL, HttpTransport
 
     settings = connection.settings()
     values = {**settings.values, **(properties or {})}
-    url = url or values.get(URL)
+    if not url:
+        url = values.get(URL)
+        _warn_if_overridden(connection, url)
     if not url and not connection.context:
         url = os.environ.get(REGISTRY_URL_ENV)
     if not url:
@@ -52,7 +54,7 @@ def registry_client(
     if connection.context:
         named = _named_in_context(settings, values)
     else:
-        named = _transport(values, settings, may_inherit=False)
+        named = HttpTransport(_with_login(values, settings, may_inherit=False))
     has_brokers = uses_brokers or connection.names_brokers(settings)
     if is_script() or not has_brokers:
         return RegistryClient(named)
@@ -88,7 +90,7 @@ async def _discovered(
     """Return the transport for the built-in registry, which has the brokers' CA and users."""
     from kavka.cli.rest.registry_discovery import discover
     from kavka.client.registry.errors import NoRegistry, Unavailable
-    from kavka.client.registry.transport import URL, tls_properties
+    from kavka.client.registry.transport import URL, HttpTransport, tls_properties
     from kavka.client.settings import open_cluster
     from kavka.protocol.errors import KafkaError
     from kavka.wire_client import BrokerUnavailable
@@ -106,22 +108,39 @@ async def _discovered(
             f"Cannot ask the brokers for their schema registry ({error}). Check {option}, or "
             "specify --schema-registry-url"
         ) from None
+    _warn_if_overridden(connection, ",".join(urls))
     is_private = all(map(_is_private, urls))
-    return _transport({**values, URL: ",".join(urls)}, settings, may_inherit=is_private)
+    values = {**values, URL: ",".join(urls)}
+    return HttpTransport(_with_login(values, settings, may_inherit=is_private))
+
+
+def _warn_if_overridden(connection: ConnectionOptions, urls: str | None) -> None:
+    """Warn if the context's registry at ``urls`` is not the one in the variable."""
+    if connection.context and urls:
+        named = os.environ.get(REGISTRY_URL_ENV, "")
+        option = "--schema-registry-url"
+        connection.context.warn_if_it_overrides(REGISTRY_URL_ENV, named, urls, option)
 
 
 def _named_in_context(settings: "ClientSettings", values: Mapping[str, str]) -> "HttpTransport":
-    """Return the transport for a named registry, with the context's trust store and login."""
+    """Return the transport for a named registry, with the context's trust store and login.
+
+    A registry that the brokers' trust store does not verify is treated as without a context.
+    """
     from kavka.cli.rest.registry_discovery import is_verified
-    from kavka.client.registry.transport import URL, tls_properties
+    from kavka.client.registry.transport import URL, HttpTransport, tls_properties
     from kavka.client.settings import has_trust_store
 
+    if_untrusted = None
     if not tls_properties(values):
+        if has_trust_store(values):
+            if_untrusted = _with_login(values, settings, may_inherit=False)
         values = _with_broker_tls(values)
     tls = tls_properties(values)
     is_known_to_context = values[URL] == settings.values.get(URL) or has_trust_store(tls)
     is_secure = all(is_verified(each.strip(), tls) for each in values[URL].split(","))
-    return _transport(values, settings, may_inherit=is_known_to_context and is_secure)
+    values = _with_login(values, settings, may_inherit=is_known_to_context and is_secure)
+    return HttpTransport(values, if_untrusted)
 
 
 def _with_broker_tls(values: Mapping[str, str]) -> dict[str, str]:
@@ -132,21 +151,21 @@ def _with_broker_tls(values: Mapping[str, str]) -> dict[str, str]:
     return {**tls, **values}
 
 
-def _transport(
+def _with_login(
     values: Mapping[str, str], settings: "ClientSettings", *, may_inherit: bool
-) -> "HttpTransport":
-    """Create the HTTP transport for a schema registry.
+) -> Mapping[str, str]:
+    """Return a schema registry's properties, with the SASL login if the registry may have it.
 
     Unlike SCRAM, HTTP Basic authentication sends the password itself. So the SASL login stands in
     for missing registry credentials only with ``may_inherit``, or if ``values`` asks for that.
     """
-    from kavka.client.registry.transport import USER_INFO, HttpTransport, setting
+    from kavka.client.registry.transport import USER_INFO, setting
 
     source = setting(values, "basic.auth.credentials.source").upper()
     inherits = source == "SASL_INHERIT" or (may_inherit and not source)
     if inherits and settings.user_and_password:
-        values = {USER_INFO: ":".join(settings.user_and_password), **values}
-    return HttpTransport(values)
+        return {USER_INFO: ":".join(settings.user_and_password), **values}
+    return values
 
 
 def _is_private(url: str) -> bool:

@@ -10,8 +10,8 @@ from typing import Final, NamedTuple
 
 import click
 
-from kavka.cli.connection import with_default_port
 from kavka.cli.syntax import vocabulary
+from kavka.runtime.addresses import with_default_port
 
 _OWN_CONNECTION: Final = ("--bootstrap-server", "--command-config", "--context")
 _CONNECTION: Final = ("-b", "--brokers", *_OWN_CONNECTION)

@@ -8,7 +8,8 @@ import asyncio
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from ssl import SSLCertVerificationError, SSLContext
+from typing import Final, NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 from kavka.client.connection import describe_os_error
@@ -26,9 +27,6 @@ from kavka.runtime.http_client import (
     proxy_for,
 )
 from kavka.runtime.texts import join, tr
-
-if TYPE_CHECKING:
-    from ssl import SSLContext
 
 Transport = Callable[[str, str, bytes], Awaitable[tuple[int, bytes]]]
 """An async function that sends an HTTP request to a schema registry.
@@ -48,10 +46,32 @@ _WAIT_SECONDS: Final = 120.0  # callers cancel a request sooner
 _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 
 
+class _Access:
+    """The TLS settings and credentials for a server."""
+
+    def __init__(self, properties: Mapping[str, str]) -> None:
+        self.user_info = setting(properties, USER_INFO)
+        self.token = setting(properties, TOKEN)
+        if not re.fullmatch(r"[!-~]*", self.token):
+            raise ConfigError(TOKEN, tr("%(name)s must contain only the token", name=TOKEN))
+        self._tls_properties = tls_properties(properties)
+        self._tls: SSLContext | None = None
+
+    async def tls(self) -> SSLContext:
+        if self._tls is None:
+            try:
+                settings = parse_settings(self._tls_properties)
+                self._tls = await asyncio.to_thread(tls_context, settings)
+            except ConfigError as error:
+                raise _NotSent(error.message) from None
+        return self._tls
+
+
 class _Server(NamedTuple):
     origin: Origin
     path: str
     user_info: str
+    access: _Access
     proxy: Proxy | None = None
 
     @property
@@ -62,6 +82,10 @@ class _Server(NamedTuple):
 
 class _NotSent(Exception):
     """The request was not sent. The argument is the reason."""
+
+
+class _Untrusted(_NotSent):
+    """The server's certificate could not be verified."""
 
 
 def setting(properties: Mapping[str, str], name: str) -> str:
@@ -84,19 +108,19 @@ class HttpTransport:
     It implements :data:`Transport`, and opens a new connection for each request.
     """
 
-    def __init__(self, properties: Mapping[str, str]) -> None:
+    def __init__(
+        self, properties: Mapping[str, str], if_untrusted: Mapping[str, str] | None = None
+    ) -> None:
         """Read ``schema.registry.url``, the credentials and ``schema.registry.ssl.*``.
 
-        Raises ConfigError.
+        ``if_untrusted`` has the credentials and TLS settings for a server whose certificate fails
+        verification with those in ``properties``. Raises ConfigError.
         """
-        self._servers = [_server(each.strip()) for each in properties[URL].strip(", ").split(",")]
+        access = _Access(properties)
+        self._fallback = None if if_untrusted is None else _Access(if_untrusted)
+        urls = properties[URL].strip(", ").split(",")
+        self._servers = [_server(each.strip(), access) for each in urls]
         self._servers += _through_proxy(self._servers)
-        self._user_info = setting(properties, USER_INFO)
-        self._token = setting(properties, TOKEN)
-        if not re.fullmatch(r"[!-~]*", self._token):
-            raise ConfigError(TOKEN, tr("%(name)s must contain only the token", name=TOKEN))
-        self._tls_properties = tls_properties(properties)
-        self._tls: SSLContext | None = None
         self._first = 0  # index of the server to try first
 
     @property
@@ -113,7 +137,7 @@ class HttpTransport:
             # If the caller's timeout cancels this attempt, the next request tries the next server.
             self._first = (index + 1) % count
             try:
-                response = await self._exchange(server, method, target, body)
+                response = await self._send(index, method, target, body)
             except (_NotSent, OSError) as error:
                 reasons.append(tr("%(url)s (%(reason)s)", url=server.url, reason=_reason(error)))
                 # Do not retry a DELETE that may have succeeded: deleting "latest" again would
@@ -125,26 +149,34 @@ class HttpTransport:
                 return response
         raise Unavailable(tr("Cannot reach the schema registry at %(url)s", url=join(reasons)))
 
+    async def _send(self, index: int, method: str, target: str, body: bytes) -> tuple[int, bytes]:
+        server = self._servers[index]
+        try:
+            return await self._exchange(server, method, target, body)
+        except _Untrusted:
+            if self._fallback is None or server.access is self._fallback:
+                raise
+        server = server._replace(access=self._fallback)
+        response = await self._exchange(server, method, target, body)
+        self._servers[index] = server
+        return response
+
     async def _exchange(
         self, server: _Server, method: str, target: str, body: bytes
     ) -> tuple[int, bytes]:
-        if server.origin.scheme == "https" and self._tls is None:
-            try:
-                settings = parse_settings(self._tls_properties)
-                self._tls = await asyncio.to_thread(tls_context, settings)
-            except ConfigError as error:
-                raise _NotSent(error.message) from None
         client = HttpClient(
             server.origin,
             timeout=_WAIT_SECONDS,
             connect_timeout=_CONNECT_SECONDS,
-            tls=self._tls,
+            tls=await server.access.tls() if server.origin.scheme == "https" else None,
             proxy=server.proxy,
         )
 
         def exchange() -> tuple[int, bytes]:
             try:
                 client.connect()
+            except SSLCertVerificationError as error:
+                raise _Untrusted(_reason(error)) from None
             except OSError as error:
                 raise _NotSent(_reason(error)) from None
             headers = self._headers(server, body)
@@ -157,9 +189,9 @@ class HttpTransport:
         headers = {"Accept": f"{_MEDIA_TYPE}, application/json", "Connection": "close"}
         if body:
             headers["Content-Type"] = _MEDIA_TYPE
-        if self._token:
-            headers["Authorization"] = f"Bearer {self._token}"
-        elif user_info := server.user_info or self._user_info:
+        if server.access.token:
+            headers["Authorization"] = f"Bearer {server.access.token}"
+        elif user_info := server.user_info or server.access.user_info:
             headers["Authorization"] = basic_auth(user_info)
         return headers
 
@@ -174,12 +206,13 @@ def _through_proxy(servers: list[_Server]) -> list[_Server]:
     return proxied
 
 
-def _server(url: str) -> _Server:
+def _server(url: str, access: _Access) -> _Server:
     try:
         parts = urlsplit(url)
         if not parts.query:
             path = quote(parts.path.rstrip("/"), safe="/%:")
-            return _Server(Origin.of(url), path, unquote(parts.netloc.rpartition("@")[0]))
+            user_info = unquote(parts.netloc.rpartition("@")[0])
+            return _Server(Origin.of(url), path, user_info, access)
     except ValueError:
         pass
     shown = repr(re.sub(r".*@", "...@", url))  # without credentials

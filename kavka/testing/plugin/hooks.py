@@ -20,6 +20,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pytest
 
+from kavka.runtime.children import CONTEXT_ENV
+
 if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Names, Selection
     from kavka.testing.faults.fault_rules import ChaosOutcome
@@ -102,6 +104,8 @@ def pytest_configure(config: pytest.Config) -> None:
         "kavka_chaos(enabled=True, seed=None, runs=1, events=(), exclude=(), clients=(), "
         "exclude_clients=()): run the test under Kavka's chaos, or never",
     )
+    if os.environ.get(CONTEXT_ENV):
+        config.pluginmanager.import_plugin("kavka.testing.plugin.context_notice")
     if _selectors(config):
         _selection(config, _ChaosOptions())
     if _is_run_of_sweep(config):
