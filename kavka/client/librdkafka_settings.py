@@ -109,8 +109,9 @@ def _authorities(values: Mapping[str, str]) -> str:
         return ""
     setting = f"ssl.ca.location={location}"
     path = Path(location).absolute()
+    is_directory = os.path.isdir(path)  # noqa: PTH112 (never raises)
     # OpenSSL finds the certificates of a directory under the hashes of their subjects.
-    files = sorted(path.glob("????????.[0-9]")) if os.path.isdir(path) else [path]
+    files = sorted(path.glob("????????.[0-9]")) if is_directory else [path]
     if not files:
         raise _Unusable(f"{setting}: the directory has no hashed names. Run openssl rehash")
     return "".join(_certificates(setting, _read(setting, each)) for each in files)

@@ -171,7 +171,8 @@ EXPECTED = {
     "README.md#a-managed-cluster": Expected(
         f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed",
         by_hand={
-            "echo 'from the laptop' | kavka produce notes --context orders/java-client.properties": (
+            "kavka produce notes --value 'from the laptop'"
+            " --context orders/java-client.properties": (
                 "cp -r .kavka/instances/orders/certs/public orders"
             )
         },
