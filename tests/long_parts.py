@@ -9,7 +9,7 @@ PARTS = {
     "drills-2": r"drills/.*\[[d-p]",
     "drills-3": "drills/",
     "rehearsal-seeds": "rehearsal/.*seed",
-    "rehearsal-losses": "rehearsal/test_open_clients.*(loss|outage)",
+    "rehearsal-losses": "rehearsal/test_open_clients.*(loss|commit)",
     "rehearsal-clients": "rehearsal/test_open_clients",
     "rehearsal": "rehearsal/",
     "upstream": "upstream/",

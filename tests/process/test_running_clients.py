@@ -12,6 +12,7 @@ from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataRespon
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.runtime.clock import SystemClock
 from tests.support.broker_process import running_broker
+from tests.support.stale_commit import commit_after_recreation
 from tests.support.wire import WireClient
 
 
@@ -96,6 +97,10 @@ def test_an_untrusted_producer_id_hides_no_other_in_its_log(broker):
         for producer_id in (2**60, 2**63 - 1):
             write(client, producer_id=producer_id, producer_epoch=0, base_sequence=0)
         assert new_producer_id(client) == 2**60 + 1
+
+
+def test_a_recreated_topic_does_not_inherit_a_members_position(broker):
+    assert commit_after_recreation(broker, "consumer") == {"kept": 1}
 
 
 def test_a_test_broker_counts_producer_ids_from_zero():

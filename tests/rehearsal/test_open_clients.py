@@ -1,6 +1,5 @@
 """Clients of four libraries stay open through the manual's procedures, and through losses."""
 
-import contextlib
 import re
 import threading
 from pathlib import Path
@@ -15,6 +14,7 @@ from tests.rehearsal.steps import STEPS
 from tests.support import cli
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.kafka_node import KafkaNode
+from tests.support.stale_commit import commit_after_recreation
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, needs_zookeeper]
@@ -95,28 +95,35 @@ def test_a_loss_harms_open_clients_only_as_on_kafka(case, tmp_path: Path) -> Non
         assert all(matching(each, on_kafka) for each in patterns)
 
 
+@pytest.fixture(params=["kavka", "kafka"])
+def broker(request, tmp_path: Path):
+    settings = {**losses.SETTINGS, "auto.create.topics.enable": "true"}
+    is_kafka = request.param == "kafka"
+    broker = KafkaNode(tmp_path, settings, "4.4") if is_kafka else BrokerProcess(tmp_path, settings)
+    yield broker.start()
+    broker.kill()
+
+
 @pytest.mark.long
 @pytest.mark.java
-@pytest.mark.parametrize("is_kafka", [False, True], ids=["kavka", "kafka"])
-def test_kafka_python_never_repeats_a_commit_after_an_outage(is_kafka, tmp_path, caplog) -> None:
-    settings = {**losses.SETTINGS, "auto.create.topics.enable": "true"}
-    with contextlib.ExitStack() as cleanup:
-        broker = (
-            KafkaNode(tmp_path, settings, "4.4") if is_kafka else BrokerProcess(tmp_path, settings)
-        )
-        broker.start()
-        cleanup.callback(broker.kill)
-        keywords = {"bootstrap_servers": broker.bootstrap, "transactional_id": "open"}
-        producer = kafka.KafkaProducer(**keywords)
-        producer.init_transactions()
-        producer.begin_transaction()
-        producer.send("events", b"uncommitted").get()
-        broker.stop()
-        commit = threading.Thread(target=producer.commit_transaction, daemon=True)
-        commit.start()
-        wait_for("the dropped request", lambda: DROPPED_REQUEST in caplog.text)
-        broker.start()
-        line = "transactions describe open"
-        wait_for("the timeout", lambda: "CompleteAbort" in cli.kavka(broker, line).stdout)
-        assert commit.is_alive()
-        producer.close(timeout=0)
+def test_a_classic_member_commits_into_a_recreated_topic(broker) -> None:
+    assert commit_after_recreation(broker, "classic") == {"kept": 1, "recreated": 1}
+
+
+@pytest.mark.long
+@pytest.mark.java
+def test_kafka_python_never_repeats_a_commit_after_an_outage(broker, caplog) -> None:
+    keywords = {"bootstrap_servers": broker.bootstrap, "transactional_id": "open"}
+    producer = kafka.KafkaProducer(**keywords)
+    producer.init_transactions()
+    producer.begin_transaction()
+    producer.send("events", b"uncommitted").get()
+    broker.stop()
+    commit = threading.Thread(target=producer.commit_transaction, daemon=True)
+    commit.start()
+    wait_for("the dropped request", lambda: DROPPED_REQUEST in caplog.text)
+    broker.start()
+    line = "transactions describe open"
+    wait_for("the timeout", lambda: "CompleteAbort" in cli.kavka(broker, line).stdout)
+    assert commit.is_alive()
+    producer.close(timeout=0)
