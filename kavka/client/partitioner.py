@@ -1,9 +1,13 @@
 """Default partitioner, compatible with the Java client's for records with a key."""
 
 import random
+from bisect import bisect_right
 from collections.abc import Sequence
 from struct import unpack_from
 from typing import Final
+
+STICKY_BYTES: Final = 128 << 10
+"""The amount of records without a key that a producer keeps together in one partition."""
 
 _SEED: Final = 0x9747B28C
 _M: Final = 0x5BD1E995
@@ -36,7 +40,13 @@ class Partitioner:
 
     def update(self, partitions: Sequence[int], available: Sequence[int]) -> None:
         """Adopt new metadata. ``available`` are the partitions that have a leader."""
-        self._partitions, self._available = partitions, available or partitions
+        self._partitions = partitions
+        self._available = sorted(available or partitions)
+
+    @property
+    def available_count(self) -> int:
+        """The number of partitions that take records without a key."""
+        return len(self._available)
 
     def next_in_turn(self) -> int:
         """Return each available partition in turn, like Kafka's ``RoundRobinPartitioner``."""
@@ -50,5 +60,6 @@ class Partitioner:
         return self._partitions[(murmur2(key) & 0x7FFFFFFF) % len(self._partitions)]
 
     def next_batch(self) -> None:
-        """Start a new batch, choosing a new sticky partition at random."""
-        self._without_key = random.choice(self._available)
+        """Start a new batch in the next available partition. Random choices would skip some."""
+        following = bisect_right(self._available, self._without_key)
+        self._without_key = self._available[following % len(self._available)]

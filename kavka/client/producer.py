@@ -5,9 +5,11 @@ Without a producer id, a lost response is reported as an error and the batch is 
 """
 
 import asyncio
+import math
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import lru_cache
 from typing import Final, NamedTuple
 
@@ -15,7 +17,7 @@ from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient, ResponseLost
 from kavka.client.errors import error_for_code, raise_on_error
 from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.partitioner import Partitioner
-from kavka.client.routing import PRODUCE_RETRIES, RetryPolicy, send_to_leaders
+from kavka.client.routing import PRODUCE_RETRIES, RetryPolicy, cache_leaders, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import (
     PartitionProduceData,
@@ -44,6 +46,7 @@ from kavka.protocol.records.compression import compress
 from kavka.protocol.records.record import Header, Record, encode_record, put_varint, wrap_int64
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 ACKS_ALL: Final = -1
 TOO_LARGE_ERRORS: Final = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE)
@@ -149,6 +152,8 @@ class Producer:
         self._id = NO_PRODUCER_ID, NO_PRODUCER_EPOCH
         self._id_requested = False
         self._sequences: defaultdict[TopicPartition, int] = defaultdict(int)
+        self.throttled_until = -math.inf
+        """The event loop's time until which a quota delays further requests."""
 
     async def write(
         self, messages: Mapping[TopicPartition, Sequence[ProducerRecord]]
@@ -161,6 +166,13 @@ class Producer:
         results = await self.send(await self.prepare(messages), PRODUCE_RETRIES)
         self.complete(messages, results)
         return results
+
+    async def prefetch_id(self) -> None:
+        """Try once to get the producer id, which otherwise delays the first batch."""
+        if self._idempotent:
+            with suppress(KafkaError, BrokerUnavailable):
+                self._id = await self._request_id()
+                self._id_requested = True
 
     async def prepare(
         self, messages: Mapping[TopicPartition, Sequence[ProducerRecord]]
@@ -224,20 +236,19 @@ class Producer:
         )
 
     async def _new_id(self) -> tuple[int, int]:
-        async def attempt() -> InitProducerIdResponse:
-            request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
-            response = await self._cluster.send(request, InitProducerIdResponse)
-            raise_on_error(response.error_code)
-            return response
-
         if not self._idempotent:
             return NO_PRODUCER_ID, NO_PRODUCER_EPOCH
         try:
-            response = await self._cluster.with_retries(attempt)
+            return await self._cluster.with_retries(self._request_id)
         except KafkaError as error:
             if error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
                 raise
             return NO_PRODUCER_ID, NO_PRODUCER_EPOCH
+
+    async def _request_id(self) -> tuple[int, int]:
+        request = InitProducerIdRequest(transactional_id=None, transaction_timeout_ms=60_000)
+        response = await self._cluster.send(request, InitProducerIdResponse)
+        raise_on_error(response.error_code)
         return response.producer_id, response.producer_epoch
 
     async def _send(
@@ -267,6 +278,8 @@ class Producer:
                 tr("The record may or may not have been written: %(error)s", error=error),
             )
             return dict.fromkeys(batches, lost)
+        resumes_at = asyncio.get_running_loop().time() + response.throttle_time_ms / 1000
+        self.throttled_until = max(self.throttled_until, resumes_at)
         return {
             TopicPartition(topic.name, each.index): each.base_offset
             if each.error_code in (ErrorCode.NONE, ErrorCode.DUPLICATE_SEQUENCE_NUMBER)
@@ -292,6 +305,7 @@ async def partitions_to_write(cluster: ClusterClient, topic: str) -> list[int]:
         response = await cluster.with_retries(lambda: cluster.send(request, MetadataResponse))
         found = response.topics[0]
         if found.error_code == ErrorCode.NONE and found.partitions:
+            cache_leaders(cluster, response)
             return sorted(each.partition_index for each in found.partitions)
         if found.error_code not in retriable or loop.time() > deadline:
             break

@@ -191,18 +191,24 @@ async def _find_leaders(
         allow_auto_topic_creation=False,
     )
     response = await cluster.send(request, MetadataResponse)
-    cluster.update_metadata(response)
+    leaders = cache_leaders(cluster, response)
     errors = {topic.name: topic.error_code for topic in response.topics}
+    return {
+        tp: _leader(tp, leaders[tp]) if tp in leaders else _missing(tp, errors.get(tp.topic, 0))
+        for tp in tps
+    }
+
+
+def cache_leaders(cluster: ClusterClient, response: MetadataResponse) -> dict[TopicPartition, int]:
+    """Cache the brokers and leaders of a response. Return each partition's leader, or -1."""
+    cluster.update_metadata(response)
     leaders = {
         TopicPartition(topic.name or "", each.partition_index): each.leader_id
         for topic in response.topics
         for each in topic.partitions
     }
     cluster.leaders |= {tp: leader for tp, leader in leaders.items() if leader >= 0}
-    return {
-        tp: _leader(tp, leaders[tp]) if tp in leaders else _missing(tp, errors.get(tp.topic, 0))
-        for tp in tps
-    }
+    return leaders
 
 
 def _leader(tp: TopicPartition, leader: int) -> int | KafkaError:

@@ -9,10 +9,11 @@ from itertools import count
 from typing import Final, NamedTuple, TypeVar
 
 from kavka.client.admin.topics import describe_topic
+from kavka.client.batching import cut_batches, cut_evenly, record_size
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
 from kavka.client.internal_topics import Action, require_allowed
-from kavka.client.partitioner import Partitioner
-from kavka.client.producer import TOO_LARGE_ERRORS, Producer, ProducerRecord
+from kavka.client.partitioner import STICKY_BYTES, Partitioner
+from kavka.client.producer import TOO_LARGE_ERRORS, Producer, ProducerRecord, partitions_to_write
 from kavka.client.properties import ProducerProperties
 from kavka.client.routing import NO_RETRIES
 from kavka.client.transient import is_transient
@@ -23,6 +24,8 @@ from kavka.wire_client import BrokerUnavailable
 
 T = TypeVar("T")
 
+_GROWN_BATCH_BYTES: Final = 900_000  # below the default max.message.bytes, as sizes are estimates
+_BATCH_FILL: Final = 0.9  # shares of partitions vary, and a second batch takes a second round trip
 _METADATA_SECONDS: Final = 5.0
 # The broker has lost the producer's state or the partition, so the records need a new batch.
 _REBUILD_ERRORS: Final = (
@@ -67,6 +70,10 @@ class TopicWriter:
         self._partitioner: Partitioner | None = None
         self._refresh_at = -math.inf
         self._closes_at = math.inf
+        self._batch_bytes = properties.batch_bytes
+        if properties.grows_batches:
+            self._batch_bytes = _GROWN_BATCH_BYTES
+        self._accepted_bytes = 0  # of the largest batch that was written
         self.has_split = False
         """Whether a batch has been too large."""
 
@@ -75,6 +82,28 @@ class TopicWriter:
         """Whether the topic's metadata has ever been read."""
         return self._partitioner is not None
 
+    @property
+    def request_capacity(self) -> int:
+        """The bytes of records that fit into one batch for each partition."""
+        if self._partitioner is None or self._partition is not None:
+            return self._batch_bytes
+        spread = int(_BATCH_FILL * self._batch_bytes * self._partitioner.available_count)
+        return max(spread, self._batch_bytes)
+
+    @property
+    def throttled_until(self) -> float:
+        """The event loop's time until which a quota delays further requests."""
+        return self._producer.throttled_until
+
+    async def find_topic(self) -> list[int]:
+        """Return the topic's partitions, without waiting through an outage. Raises KafkaError."""
+        indexes, _ = await asyncio.gather(
+            partitions_to_write(self._cluster, self._topic), self._producer.prefetch_id()
+        )
+        leaders = self._cluster.leaders
+        self._adopt(indexes, [i for i in indexes if TopicPartition(self._topic, i) in leaders])
+        return indexes
+
     def stop_retrying(self, seconds: float) -> None:
         """End all retries and long uploads after this time."""
         self._closes_at = self._now() + seconds
@@ -82,13 +111,14 @@ class TopicWriter:
     async def write(self, records: Sequence[ProducerRecord]) -> AsyncIterator[list[Written]]:
         """Write records in order, and yield the outcomes of each round of requests."""
         deadline = self._now() + self._properties.delivery_timeout
+        sizes = list(map(record_size, records))
         unrouted: Sequence[int] = range(len(records))
         queues: dict[int, list[list[int]]] = {}  # the unsent batches of each partition
         rebuilds = count(1)
         while unrouted or queues:
             try:
                 if unrouted:
-                    queues, unrouted = await self._route(records, unrouted), ()
+                    queues, unrouted = await self._route(records, sizes, unrouted), ()
                 heads = {
                     TopicPartition(self._topic, partition): [records[i] for i in queue[0]]
                     for partition, queue in queues.items()
@@ -107,7 +137,11 @@ class TopicWriter:
                 elif isinstance(result, KafkaError) and code in _REBUILD_ERRORS:
                     stale = result
                 else:
-                    outcomes.append(Written(queue.pop(0), partition, result))
+                    batch = queue.pop(0)
+                    outcomes.append(Written(batch, partition, result))
+                    if isinstance(result, int):
+                        size = sum(map(sizes.__getitem__, batch))
+                        self._accepted_bytes = max(self._accepted_bytes, size)
             yield outcomes
             queues = {partition: queue for partition, queue in queues.items() if queue}
             if stale is not None:
@@ -117,33 +151,54 @@ class TopicWriter:
                     return
 
     async def _route(
-        self, records: Sequence[ProducerRecord], indexes: Sequence[int]
+        self, records: Sequence[ProducerRecord], sizes: Sequence[int], indexes: Sequence[int]
     ) -> dict[int, list[list[int]]]:
-        """Return one batch for each partition that gets some of the records at ``indexes``."""
+        """Return the batches of each partition that gets some of the records at ``indexes``."""
         properties = self._properties
         if self._now() >= self._refresh_at:
             seconds = properties.delivery_timeout if self.has_found_topic else properties.max_block
             await self._retrying(self._refresh, self._now() + seconds)
         if self._partition is not None:
-            return {self._partition: [[*indexes]]}
+            return {self._partition: cut_batches(indexes, sizes, self._batch_bytes)}
         partitioner = self._partitioner
         assert partitioner is not None
-        partitioner.next_batch()
-        batches: defaultdict[int, list[int]] = defaultdict(list)
-        for index in indexes:
-            if properties.round_robin:
-                batches[partitioner.next_in_turn()].append(index)
-            else:
-                key = None if properties.ignore_keys else records[index].key
-                batches[partitioner.partition_of(key)].append(index)
-        return {partition: [batch] for partition, batch in batches.items()}
+        routed: defaultdict[int, list[int]] = defaultdict(list)
+        for run in self._sticky_runs(indexes, sizes, partitioner.available_count):
+            partitioner.next_batch()
+            for index in run:
+                if properties.round_robin:
+                    routed[partitioner.next_in_turn()].append(index)
+                else:
+                    key = None if properties.ignore_keys else records[index].key
+                    routed[partitioner.partition_of(key)].append(index)
+        return {
+            partition: cut_batches(of_partition, sizes, self._batch_bytes)
+            for partition, of_partition in routed.items()
+        }
+
+    def _sticky_runs(
+        self, indexes: Sequence[int], sizes: Sequence[int], partition_count: int
+    ) -> list[Sequence[int]]:
+        """Divide records into runs, each of which has its own sticky partition.
+
+        If a record may be too large for the topic, there is only one run. The caller can then stop
+        at its rejection, before any later record is written.
+        """
+        may_be_rejected = self.has_split or max(sizes) > self._accepted_bytes
+        if may_be_rejected:
+            return [indexes]
+        run_bytes = min(STICKY_BYTES, max(self._batch_bytes, 1))
+        return cut_evenly(indexes, sizes, run_bytes, partition_count)
 
     async def _refresh(self) -> None:
         await require_allowed(self._cluster, [self._topic], Action.PRODUCE)
         partitions = (await describe_topic(self._cluster, self._topic, create=True)).partitions
-        indexes = [each.index for each in partitions]
-        self._partitioner = self._partitioner or Partitioner(indexes)
-        self._partitioner.update(indexes, [p.index for p in partitions if p.leader is not None])
+        available = [each.index for each in partitions if each.leader is not None]
+        self._adopt([each.index for each in partitions], available)
+
+    def _adopt(self, partitions: Sequence[int], available: Sequence[int]) -> None:
+        self._partitioner = self._partitioner or Partitioner(partitions)
+        self._partitioner.update(partitions, available)
         self._refresh_at = self._now() + min(self._properties.metadata_max_age, _METADATA_SECONDS)
 
     async def _deliver(

@@ -240,6 +240,14 @@ def test_batches_grow_within_the_limits(tmp_path, bulk_input, limit, options, re
         assert counted(broker, "consume bulk --from-beginning -n 5000")[0] == lines
 
 
+@pytest.mark.parametrize("options", ["", "--batch-size 500000"])
+def test_a_request_has_a_batch_for_each_partition(broker, topic, bulk_input, options):
+    kavka(broker, f"topics create {topic} -p 6").check_returncode()
+    bulk_input()
+    _, traffic = counted(broker, f"produce {topic} {options}")
+    assert traffic.round_trips <= 14, traffic  # three of them precede the first record
+
+
 def test_batches_fit_a_request_limit_that_the_user_cannot_read(tmp_path, bulk_input):
     settings = {"super.users": "User:ANONYMOUS", "socket.request.max.bytes": "200000"}
     with running_broker(tmp_path / "data", secured.settings(["alice"]) | settings) as broker:

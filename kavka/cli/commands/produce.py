@@ -6,7 +6,6 @@ import os
 import stat
 import sys
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import CancelledError
@@ -39,9 +38,9 @@ if TYPE_CHECKING:
     from kavka.client.topic_writer import Written
 
 _CHUNK: Final = 128 << 10
-_CHUNKS_AHEAD: Final = 4
-_BULK_CHUNKS_AHEAD: Final = 10  # enough for a batch of a megabyte
-_RECORD_OVERHEAD: Final = 9  # bytes that even an empty record takes in a batch
+_CHUNKS_AHEAD_MIN: Final = 4
+_LINGER_SECONDS: Final = 0.005
+_LINGER_BYTES_MIN: Final = 16 << 10  # a read of this size has probably emptied a full pipe
 _CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _READER: Final = "org.apache.kafka.tools.LineMessageReader"
 _STOP_SECONDS: Final = 5.0  # how long retries continue after Ctrl-C
@@ -168,7 +167,7 @@ class _Delivery(NamedTuple):
     "batch_size",
     type=click.IntRange(min=0),
     metavar="BYTES",
-    help="Send a batch once it reaches this size. By default, batches grow from 128 KiB to 900 kB "
+    help="Largest batch for one partition. By default, batches grow from 128 KiB to 900 kB "
     "during a bulk load, if you may describe the brokers' configs.",
 )
 @click.option("--sync", is_flag=True, help="Send messages one at a time.")
@@ -316,8 +315,10 @@ class _ConsoleProducer:
         as_json: bool,
         source: _Input,
     ) -> None:
+        from kavka.client.batching import RECORD_OVERHEAD
+
         added = os.fsencode(" ".join([source.key or "", *source.headers]))
-        self._overhead = _RECORD_OVERHEAD + len(added)  # beside each line
+        self._overhead = RECORD_OVERHEAD + len(added)  # beside each line
         self._partition = source.partition
         self._topic = topic
         self._reader = reader
@@ -325,7 +326,7 @@ class _ConsoleProducer:
         self._batch_bytes = 1 if sync else properties.batch_bytes
         self._skips_failures = is_script() and not sync
         # The script skips a rejected batch, so a larger one would lose more messages.
-        self._grows_batches = properties.grows_batches and not sync and not is_script()
+        self._grows_writes = not sync and not is_script()
         self._batch: list[ProducerRecord] = []
         self._size = 0  # of the batch
         self._as_json = as_json
@@ -354,21 +355,21 @@ class _ConsoleProducer:
     ) -> None:
         """Send ``values`` or the input. Raises Abort if Ctrl-C or SIGTERM leaves input unsent."""
         from kavka.cli.signals import stop_event
-        from kavka.client.batch_sizing import BatchSizer
-        from kavka.client.producer import partitions_to_write
+        from kavka.client.batch_sizing import WriteSizer
         from kavka.client.topic_writer import TopicWriter
 
+        self._writer = TopicWriter(
+            cluster, self._topic, self._properties, RetryWarnings(), self._partition
+        )
         if not is_script():  # a mistake fails before any input
-            partitions = await partitions_to_write(cluster, self._topic)
+            partitions = await self._writer.find_topic()
             if self._partition not in (None, *partitions):
                 raise click.ClickException(
                     f"Topic {self._topic} has no partition {self._partition}"
                 )
         self._encoders = encoders
-        self._writer = TopicWriter(
-            cluster, self._topic, self._properties, RetryWarnings(), self._partition
-        )
-        self._sizer = BatchSizer(cluster, self._batch_bytes, self._grows_batches)
+        wanted_bytes = self._properties.max_request_bytes if self._grows_writes else 0
+        self._sizer = WriteSizer(cluster, self._writer, self._batch_bytes, wanted_bytes)
         if values:
             await self._add([*map(os.fsencode, values)])
             await self._flush()
@@ -403,14 +404,13 @@ class _ConsoleProducer:
         After a signal, the lines that were read ahead are still sent, but not an unfinished one:
         Ctrl-C also ends the program that writes to the pipe, possibly in the middle of a line.
         """
-        has_large_batches = self._grows_batches or self._batch_bytes > _CHUNK
-        chunks = _Chunks(_BULK_CHUNKS_AHEAD if has_large_batches else _CHUNKS_AHEAD)
+        chunks = _Chunks()
         is_file = stat.S_ISREG(os.fstat(0).st_mode)
         prompts = sys.stdin.isatty() and sys.stdout.isatty() and not self._as_json
         shows_progress = not sys.stdin.isatty() and not self._as_json
         _read_in_background(chunks)
-        chunks_left = chunks.maxsize + 1
-        while chunks_left:
+        chunks_since_signal = 0
+        while chunks_since_signal <= chunks.capacity:
             if prompts:
                 click.echo(">", nl=False)
             reading = asyncio.ensure_future(chunks.get())
@@ -426,10 +426,14 @@ class _ConsoleProducer:
             await self._add(splitter.split(chunk))
             if not chunk:
                 return True
+            if chunks.empty() and len(chunk) >= _LINGER_BYTES_MIN:
+                await asyncio.sleep(_LINGER_SECONDS)
             if chunks.empty() and not is_file:  # more input may be long in coming
                 await self._flush()
             if stopping.done():
-                chunks_left -= 1
+                chunks_since_signal += 1
+            else:
+                chunks.make_room_for(self._sizer.next_limit_max)
             if shows_progress:
                 progress.update(f"{self._written} messages sent")
         return False
@@ -438,7 +442,8 @@ class _ConsoleProducer:
         """Parse the lines into the batch, and send it whenever it is full."""
         for line in lines:
             is_large = len(line) > self._batch_bytes  # sent alone, since it may be rejected
-            if is_large or self._size + len(line) > self._sizer.limit:
+            size = len(line) + self._overhead
+            if is_large or self._size + size > self._sizer.limit:
                 await self._flush()
             self._line_number += 1
             try:
@@ -449,7 +454,7 @@ class _ConsoleProducer:
                 raise click.ClickException(
                     f"{error.message}; the {self._written} messages before it were sent"
                 ) from None
-            self._size += len(line) + self._overhead
+            self._size += size
             if is_large:
                 await self._flush()
 
@@ -457,11 +462,7 @@ class _ConsoleProducer:
         """Send the batch, unless it is empty."""
         if not self._batch:
             return
-        started = time.monotonic()
-        await self._write(self._batch)
-        if self._writer.has_split:
-            self._sizer.stop_growing()
-        await self._sizer.observe(self._size, time.monotonic() - started)
+        await self._sizer.measure(lambda: self._write(self._batch), self._size)
         self._batch = []
         self._size = 0
 
@@ -497,7 +498,7 @@ class _ConsoleProducer:
         if not self._skips_failures:
             raise click.ClickException(
                 f"Failed to write some messages up to line {self._line_number}: {reason} "
-                f"({self._written} earlier messages were sent)"
+                f"({self._written} other messages were sent)"
             )
         self._failed += len(messages)
         for each in messages:
@@ -535,6 +536,14 @@ class _Chunks(asyncio.Queue[bytes | OSError]):
     """A queue of input that joins short reads, so that a few of them do not fill it."""
 
     _queue: deque[bytes | OSError]
+    capacity = _CHUNKS_AHEAD_MIN
+
+    def make_room_for(self, size: int) -> None:
+        """Let the queue hold at least ``size`` bytes."""
+        self.capacity = max(self.capacity, size // _CHUNK + 1)
+
+    def full(self) -> bool:
+        return self.qsize() >= self.capacity
 
     def _put(self, item: bytes | OSError) -> None:
         match self._queue[-1] if self._queue else None, item:
