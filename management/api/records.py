@@ -29,6 +29,7 @@ from kavka.client.consumer.search import (
     PAGE_BYTES,
     Page,
     Query,
+    ReadAhead,
     find_records,
     get_record,
     select_partitions,
@@ -233,7 +234,9 @@ async def search(call: Call, topic: str, query: SearchQuery) -> SearchResult:
     )
 
 
-async def search_page(call: Call, topic: str, query: SearchQuery) -> Page:
+async def search_page(
+    call: Call, topic: str, query: SearchQuery, read_ahead: ReadAhead | None = None
+) -> Page:
     """Run a record search, first waiting if too many other searches are running."""
     for field, ms in (("from", query.since), ("to", query.until)):
         if ms is not None and abs(ms) >= INT64_MAX:
@@ -254,6 +257,7 @@ async def search_page(call: Call, topic: str, query: SearchQuery) -> Page:
         committed=query.committed,
         limit=query.limit,
         cursor=query.cursor,
+        read_ahead=read_ahead,
     )
     try:
         async with asyncio.timeout(_QUEUE_SECONDS):

@@ -14,9 +14,9 @@ from typing import IO, TYPE_CHECKING, Annotated, Any, Final, Literal
 import msgspec
 
 from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
-from kavka.client.consumer.batches import read_batches
+from kavka.client.consumer.batches import Fetched, read_batches
 from kavka.client.consumer.deserializers import decoder_for
-from kavka.client.consumer.fetcher import fetch
+from kavka.client.consumer.fetcher import fetch, whole_batches
 from kavka.client.consumer.found import FoundRecord, in_time_range
 from kavka.client.consumer.outcomes import fetch_with_outcomes
 from kavka.client.consumer.search import select_partitions
@@ -164,6 +164,8 @@ class _Writer:
         self._file = file
         self._decoder = decoder_for(*export.deserializers, job.schemas)
         self._archive = formats.Archive(file)
+        self._fetched: Fetched | None = None  # the last fetch of the current partition
+        self._records: deque[FoundRecord] = deque()  # of that fetch: decoded, but not yet encoded
         self._total = sum(end - start for _, start, end in checkpoint.ranges)
         self._before = sum(end - start for _, start, end in checkpoint.ranges[: checkpoint.at])
 
@@ -190,6 +192,7 @@ class _Writer:
     async def _partition(self, tp: TopicPartition, end: int) -> None:
         checkpoint = self._checkpoint
         first = checkpoint.ranges[checkpoint.at][1]
+        self._fetched = None
         empty = 0
         while checkpoint.offset < end:
             before = checkpoint.offset
@@ -211,27 +214,28 @@ class _Writer:
                 await self._save()
 
     async def _read(self, tp: TopicPartition, end: int) -> "tuple[bytes, int, int]":
-        """Fetch the next records of a partition, and encode them in the export's format.
+        """Read the next records of a partition, and encode them in the export's format.
 
-        Return the encoded bytes, the number of records and the next offset to fetch.
+        Return the encoded bytes, the number of records and the next offset to read.
         """
+        last = self._fetched
+        if last is not None and (self._records or last.batches):
+            return await self._encode(tp, last)
+        size = whole_batches(_FETCH_BYTES, 0 if last is None else last.next_batch_bytes)
         at = {tp: self._checkpoint.offset}
         cluster, export = self._job.cluster, self._export
         try:
             if export.format == "segments":
-                batches = unwrap(await fetch(cluster, at, partition_bytes=_FETCH_BYTES), tp)
+                batches = unwrap(await fetch(cluster, at, partition_bytes=size), tp)
+                self._fetched = batches._replace(batches=deque())  # all are written at once
                 data = await asyncio.to_thread(
                     formats.batches_within, batches.data, end, export.since, export.until
                 )
                 return data, 0, batches.next_offset
             results = await fetch_with_outcomes(
-                cluster,
-                at,
-                stops={tp: end},
-                committed=export.committed,
-                partition_bytes=_FETCH_BYTES,
+                cluster, at, stops={tp: end}, committed=export.committed, partition_bytes=size
             )
-            fetched = unwrap(results, tp)
+            self._fetched = unwrap(results, tp)
         except KafkaError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
@@ -239,8 +243,13 @@ class _Writer:
             after = min(max(start, self._checkpoint.offset), end)
             self._checkpoint.missing += after - self._checkpoint.offset
             return b"", 0, after
+        return await self._encode(tp, self._fetched)
+
+    async def _encode(self, tp: TopicPartition, fetched: Fetched) -> "tuple[bytes, int, int]":
+        """Take as many fetched records as fit into memory, and return what :meth:`_read` does."""
+        export = self._export
+        records = self._records
         rows, characters = [], 0
-        records: deque[FoundRecord] = deque()
         while characters <= _DECODED_CHARACTERS_MAX and (records or fetched.batches):
             if not records:
                 records += (await read_batches(tp, fetched.batches)).records

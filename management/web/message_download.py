@@ -9,6 +9,7 @@ import csv
 import io
 import re
 from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import closing
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Final, Literal, NamedTuple
@@ -19,7 +20,7 @@ from starlette.responses import Response
 from kavka.client.consumer.deserializers import RecordDecoder
 from kavka.client.consumer.filters import Subject
 from kavka.client.consumer.found import FoundRecord
-from kavka.client.consumer.search import LIMIT_MAX, Page
+from kavka.client.consumer.search import LIMIT_MAX, Page, ReadAhead
 from kavka.client.json_layout import compact
 from kavka.management.api.records import SearchQuery, search_page
 from kavka.management.http.routes import Call
@@ -126,35 +127,36 @@ async def _chunks(
 ) -> AsyncIterator[bytes]:
     chunk = bytearray(encoder.start())
     unreadable = 0
-    while True:
-        async for record in iterate_in_slices(page.records):
-            chunk += await encoder.record(record)
-            if len(chunk) >= _CHUNK_BYTES:
-                yield bytes(chunk)
-                chunk.clear()
-        for index, reason in page.errors.items():
-            partition = tr("Partition %(index)s: %(reason)s", index=index, reason=reason)
-            chunk += encoder.failure(_incomplete(partition))
-        unreadable += page.unreadable
-        # In JSON Lines, a line that is no record would keep the file from being imported.
-        if unreadable and page.cursor is None and isinstance(encoder, _Csv):
-            label = tr(
-                "Messages that could not be checked, because they are not JSON or could not be "
-                "decoded:"
-            )
-            chunk += encoder.failure(f"{label} {unreadable}")
-        yield bytes(chunk)
-        chunk.clear()
-        if page.cursor is None:
-            return
-        try:
-            query = msgspec.structs.replace(query, cursor=page.cursor)
-            page = await search_page(call, topic, query)
-        except Exception as error:  # problem_of knows which exceptions are expected
-            if (problem := problem_of(error)) is None:
-                raise
-            yield encoder.failure(_incomplete(problem.message))
-            return
+    with closing(ReadAhead()) as read_ahead:
+        while True:
+            async for record in iterate_in_slices(page.records):
+                chunk += await encoder.record(record)
+                if len(chunk) >= _CHUNK_BYTES:
+                    yield bytes(chunk)
+                    chunk.clear()
+            for index, reason in page.errors.items():
+                partition = tr("Partition %(index)s: %(reason)s", index=index, reason=reason)
+                chunk += encoder.failure(_incomplete(partition))
+            unreadable += page.unreadable
+            # In JSON Lines, a line that is no record would keep the file from being imported.
+            if unreadable and page.cursor is None and isinstance(encoder, _Csv):
+                label = tr(
+                    "Messages that could not be checked, because they are not JSON or could not "
+                    "be decoded:"
+                )
+                chunk += encoder.failure(f"{label} {unreadable}")
+            yield bytes(chunk)
+            chunk.clear()
+            if page.cursor is None:
+                return
+            try:
+                query = msgspec.structs.replace(query, cursor=page.cursor)
+                page = await search_page(call, topic, query, read_ahead)
+            except Exception as error:  # problem_of knows which exceptions are expected
+                if (problem := problem_of(error)) is None:
+                    raise
+                yield encoder.failure(_incomplete(problem.message))
+                return
 
 
 def _incomplete(reason: str) -> str:

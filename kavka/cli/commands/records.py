@@ -5,7 +5,7 @@
 
 import re
 from collections.abc import AsyncIterator, Mapping
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
@@ -347,6 +347,7 @@ def find(
         newest_first=newest,
         committed=committed,
         limit=limit,
+        needs_span=False,
     )
     explain_time("--since", within.since, query.since)
     explain_time("--until", within.until, query.until)
@@ -403,15 +404,17 @@ async def _pages(cluster: "ClusterClient", query: "Query") -> "AsyncIterator[Pag
     """Yield result pages until the limit is reached or the search is complete."""
     import msgspec
 
-    from kavka.client.consumer.search import find_records
+    from kavka.client.consumer.search import ReadAhead, find_records
 
-    while True:
-        page = await find_records(cluster, query)
-        yield page
-        left = query.limit - len(page.records)
-        if page.cursor is None or left <= 0:
-            return
-        query = msgspec.structs.replace(query, cursor=page.cursor, limit=left)
+    with closing(ReadAhead()) as read_ahead:
+        query = msgspec.structs.replace(query, read_ahead=read_ahead)
+        while True:
+            page = await find_records(cluster, query)
+            yield page
+            left = query.limit - len(page.records)
+            if page.cursor is None or left <= 0:
+                return
+            query = msgspec.structs.replace(query, cursor=page.cursor, limit=left)
 
 
 def _line(record: "FoundRecord", decoded: "Mapping[str, Decoded | None]") -> str:

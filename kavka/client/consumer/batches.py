@@ -19,6 +19,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import (
     CRC_START,
+    LOG_OVERHEAD,
     MAGIC_OFFSET,
     NO_PRODUCER_ID,
     TIMESTAMP_TYPE_MASK,
@@ -118,6 +119,7 @@ class Fetched(NamedTuple):
     next_offset: int  # offset for the next fetch
     end: int  # high watermark
     stable_end: int  # last stable offset (LSO)
+    next_batch_bytes: int = 0  # the likely size of the batch after ``data``; 0 if unknown
 
     @property
     def position(self) -> int:
@@ -147,6 +149,7 @@ def split_batches(
     markers: dict[int, Outcome] = {}
     batches: deque[Batch] = deque()
     after = start
+    pos = size = 0
     for pos, size, magic in iter_batches(data):
         if magic < 2:  # the offset of a compressed message set is that of its last record
             header, base, end = None, after, int.from_bytes(data[pos : pos + 8], signed=True) + 1
@@ -178,8 +181,21 @@ def split_batches(
             batches.append(batch)
     next_offset = min(after, max(start, stop))
     return Fetched(
-        data, batches, markers, next_offset, response.high_watermark, response.last_stable_offset
+        data,
+        batches,
+        markers,
+        next_offset,
+        response.high_watermark,
+        response.last_stable_offset,
+        _announced_size(data, pos + size) or size,
     )
+
+
+def _announced_size(data: bytes, pos: int) -> int:
+    """Return the full size of the partial batch at ``pos``, or 0 if its length is cut off."""
+    if len(data) < pos + LOG_OVERHEAD:
+        return 0
+    return LOG_OVERHEAD + max(int.from_bytes(data[pos + 8 : pos + LOG_OVERHEAD], signed=True), 0)
 
 
 class Chunk(NamedTuple):

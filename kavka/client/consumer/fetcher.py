@@ -28,8 +28,23 @@ from kavka.protocol.topics import TopicPartition
 # Default limit per partition; an oversized first batch is still returned.
 PARTITION_FETCH_BYTES: Final = 1 << 20
 FETCH_BYTES: Final = 16 << 20  # the limit per broker
+_BATCH_VARIATION: Final = 1.02  # a producer's full batches have almost the same size
 
 FetchResults = dict[TopicPartition, Fetched | KafkaError]
+
+
+def room_for_batch(batch_bytes: int) -> int:
+    """Return the fetch size that holds one batch of about ``batch_bytes``."""
+    return int(batch_bytes * _BATCH_VARIATION)
+
+
+def whole_batches(limit: int, batch_bytes: int) -> int:
+    """Return a fetch size of up to ``limit`` that ends just after a batch of about ``batch_bytes``.
+
+    A broker cuts its response at the fetch size, and the next fetch repeats the batch that was cut.
+    """
+    room = room_for_batch(batch_bytes)
+    return limit - limit % room if 0 < room <= limit else limit
 
 
 async def fetch(
@@ -40,7 +55,7 @@ async def fetch(
     committed: bool = False,
     keep_aborted: bool = False,
     stops: Mapping[TopicPartition, int] | None = None,
-    partition_bytes: int = PARTITION_FETCH_BYTES,
+    partition_bytes: int | Mapping[TopicPartition, int] = PARTITION_FETCH_BYTES,
     broker_bytes: int = FETCH_BYTES,
     retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> FetchResults:
@@ -69,10 +84,9 @@ async def fetch(
     async def send(node: int, tps: list[TopicPartition]) -> FetchResults:
         topics: defaultdict[str, list[FetchPartition]] = defaultdict(list)
         for tp in tps:
+            size = partition_bytes if isinstance(partition_bytes, int) else partition_bytes[tp]
             partition = FetchPartition(
-                partition=tp.partition,
-                fetch_offset=positions[tp],
-                partition_max_bytes=partition_bytes,
+                partition=tp.partition, fetch_offset=positions[tp], partition_max_bytes=size
             )
             topics[tp.topic].append(partition)
         request = FetchRequest(

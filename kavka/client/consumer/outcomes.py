@@ -30,7 +30,7 @@ async def fetch_with_outcomes(
     wait_ms: int = 0,
     committed: bool = False,
     stops: Mapping[TopicPartition, int] | None = None,
-    partition_bytes: int = PARTITION_FETCH_BYTES,
+    partition_bytes: int | Mapping[TopicPartition, int] = PARTITION_FETCH_BYTES,
     broker_bytes: int = FETCH_BYTES,
     retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> FetchResults:

@@ -3,6 +3,7 @@
 The cost of a query does not depend on the size of the topic. A query stops when it has a full page
 of results or has reached its limit on records, bytes or time. The result includes a cursor from
 which the next query continues. An empty result includes the reason why nothing was found.
+A caller that follows the cursor passes a :class:`ReadAhead`, so that nothing is fetched twice.
 
 Producers choose timestamps, so a log need not be in timestamp order. The time index finds the first
 record of a time range, but other records in that range can occur anywhere after it. A search
@@ -12,8 +13,8 @@ records, which are in the time range but were appended after newer records.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Container, Iterable, Mapping
+from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 import msgspec
@@ -47,6 +48,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 LIMIT_MAX: Final = 10_000
 PAGE_BYTES: Final = 16 << 20
@@ -74,6 +76,19 @@ class Budget(msgspec.Struct, frozen=True):
     seconds: float = 10.0
 
 
+class ReadAhead:
+    """The batches that one page has fetched beyond its cursor, kept for the search's next page."""
+
+    def __init__(self) -> None:
+        self.search: _Search | None = None  # of the last page
+
+    def close(self) -> None:
+        """Drop the batches, and cancel the fetch that is under way."""
+        if self.search is not None:
+            self.search.close()
+            self.search = None
+
+
 class Query(msgspec.Struct, frozen=True, kw_only=True):
     """Search criteria. Times are inclusive Unix timestamps in ms."""
 
@@ -90,7 +105,9 @@ class Query(msgspec.Struct, frozen=True, kw_only=True):
     decoder: RecordDecoder = decoder_for(None, None)
     committed: bool = False  # read_committed isolation
     limit: int = 100
+    needs_span: bool = True  # in an empty result without a time range; it takes more fetches
     cursor: str | None = None  # from the previous page
+    read_ahead: ReadAhead | None = None  # the same for all pages of a search
 
 
 class Page(msgspec.Struct, frozen=True):
@@ -117,7 +134,10 @@ async def find_records(cluster: ClusterClient, query: Query, budget: Budget | No
     _validate(query)
     bounds, missing = await _bounds(cluster, query)
     search = _Search(cluster, query, bounds, budget or Budget())
-    records = await search.run()
+    if query.read_ahead is None:
+        records = await search.run()
+    else:
+        records = await search.run_with(query.read_ahead)
     passed, passed_bytes = await search.passed()
     page = Page(
         records=records,
@@ -387,11 +407,30 @@ class _Search:
         return records, size
 
     async def run(self) -> list[FoundRecord]:
-        try:
+        """Return the page's records."""
+        with closing(self):
             return await self._fill_page()
-        finally:
-            if self._fetching is not None:
-                discard(self._fetching)
+
+    async def run_with(self, read_ahead: ReadAhead) -> list[FoundRecord]:
+        """Return the page's records, starting with what the previous page has fetched."""
+        if read_ahead.search is not None:
+            await self._take_over(read_ahead.search)
+        read_ahead.search = self
+        return await self._fill_page()
+
+    def close(self) -> None:
+        """Cancel the fetch that runs ahead, if there is one."""
+        if self._fetching is not None:
+            discard(self._fetching)
+            self._fetching = None
+
+    async def _take_over(self, previous: "_Search") -> None:
+        if previous._fetching is not None:
+            with suppress(KafkaError, BrokerUnavailable):  # this page fetches those batches again
+                await previous._fetching
+        self._fetch_bytes = previous._fetch_bytes
+        self._first = _continued(self._first, previous._first, previous.errors)
+        self._second = _continued(self._second, previous._second, previous.errors)
 
     async def _fill_page(self) -> list[FoundRecord]:
         limit = min(self._query.limit, LIMIT_MAX)
@@ -442,8 +481,16 @@ class _Search:
         return True
 
     def _may_decode(self) -> bool:
-        in_vain = self._decoded - self._matched - self.matcher.undecoded
-        return not self._is_overdue() and in_vain < self._budget.records
+        return not self._is_overdue() and self._decoded_in_vain < self._budget.records
+
+    @property
+    def _decoded_in_vain(self) -> int:
+        return self._decoded - self._matched - self.matcher.undecoded
+
+    def _will_decode_more(self, undecoded: int) -> bool:
+        """Predict whether the page goes on after the ``undecoded`` offsets that were fetched."""
+        growth = 1 + undecoded / self.searched
+        return self._decoded_in_vain * growth < self._budget.records
 
     def _is_overdue(self) -> bool:
         return asyncio.get_running_loop().time() > self._deadline
@@ -498,7 +545,9 @@ class _Search:
         if self._fetching is not None or self.searched <= 2 * self._matched:
             return
         wanted = [scan for scan in scans if scan.can_fetch and scan.has_room]
-        if wanted and self._may_fetch(sum(scan.undecoded for scan in scans)):
+        undecoded = sum(scan.undecoded for scan in scans)
+        will_be_used = self._query.read_ahead is not None or self._will_decode_more(undecoded)
+        if wanted and will_be_used and self._may_fetch(undecoded):
             self._fetching = asyncio.create_task(self._fetch(wanted))
 
     async def _fetch(self, scans: list[Scan]) -> None:
@@ -530,8 +579,16 @@ class _Search:
             {scan.tp: scan.position for scan in scans},
             stops={scan.tp: scan.high for scan in scans},
             committed=self._query.committed,
-            partition_bytes=size,
+            partition_bytes={scan.tp: scan.fetch_size(size) for scan in scans},
         )
+
+
+def _continued(fresh: list[Scan], previous: list[Scan], failed: Container[int]) -> list[Scan]:
+    """Replace each fresh scan with the previous page's, unless an error has cut that one short."""
+    intact = {scan.tp: scan for scan in previous if scan.tp.partition not in failed}
+    for scan in intact.values():
+        scan.rewind()
+    return [intact[scan.tp].continued_as(scan) if scan.tp in intact else scan for scan in fresh]
 
 
 def _is_stuck(scan: Scan, result: Fetched | KafkaError) -> bool:
@@ -550,7 +607,8 @@ async def _explained(
 ) -> Page:
     """Return a copy of the empty result ``page`` that explains why the search found nothing."""
     logs = {tp: each.log for tp, each in bounds.items()}
-    span = await _time_span(cluster, query, logs)
+    is_timed = query.since is not None or query.until is not None
+    span = await _time_span(cluster, query, logs) if is_timed or query.needs_span else None
     empty = EmptySearch(
         logs=logs,
         offset=query.offset,
@@ -561,7 +619,7 @@ async def _explained(
         where=query.where,
         in_time_range=search.in_time_range,
         missing_fields=search.matcher.missing_fields,
-        span=span,
+        span=span or TimeSpan(None, None, 0, exact=False),
     )
     why, message = await explain(cluster, empty)
     if page.cursor is not None and why not in ("aged", "earlier"):

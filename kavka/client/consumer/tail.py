@@ -19,6 +19,7 @@ from kavka.client.consumer.fetcher import (
     discard,
     epoch_end_offsets,
     fetch,
+    whole_batches,
 )
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.outcomes import fetch_with_outcomes
@@ -48,6 +49,7 @@ class _State:
     topic_id: str | None = None
     leader_epoch: int = -1  # the highest in the metadata or in a fetched batch
     last_epoch: int = -1  # of the last batch that was read
+    next_batch_bytes: int = 0
     may_be_truncated: bool = False
     is_out_of_range: bool = False
     error: KafkaError | None = None  # transient, of the last request
@@ -323,6 +325,7 @@ class TailReader:
             self.positions[tp], self._states[tp].error = result.next_offset, None
             if result.batches:
                 self._states[tp].last_epoch = _epoch(result.batches[-1])
+                self._states[tp].next_batch_bytes = result.next_batch_bytes
         records = {tp: each for tp, each in fetched.items() if each.batches}
         self._idle = not records
         has_advanced = any(each.next_offset > requested[tp] for tp, each in fetched.items())
@@ -357,7 +360,7 @@ class TailReader:
             positions,
             wait_ms=wait_ms,
             committed=self._committed,
-            partition_bytes=self._partition_bytes,
+            partition_bytes={tp: self._fetch_size(tp) for tp in positions},
             broker_bytes=limit,
             retry_policy=NO_RETRIES,
         )
@@ -366,6 +369,11 @@ class TailReader:
         if self._window.size < 2 * limit:  # the next response will hardly have more room
             self._prefer_omitted(positions, found)
         return found
+
+    def _fetch_size(self, tp: TopicPartition) -> int:
+        state = self._states.get(tp)  # a fetch that runs ahead may start after an unassignment
+        batch_bytes = 0 if state is None else state.next_batch_bytes
+        return whole_batches(self._partition_bytes, batch_bytes)
 
     def _prefer_omitted(self, requested: Mapping[TopicPartition, int], found: FetchResults) -> None:
         """Move the partitions whose records did not fit into a response to the front."""

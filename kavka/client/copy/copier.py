@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.client.consumer.batches import Fetched
+from kavka.client.consumer.fetcher import whole_batches
 from kavka.client.copy import configs
 from kavka.client.copy.access import copy_access
 from kavka.client.copy.batches import Chunk, Gaps, convert, with_markers
@@ -526,11 +527,14 @@ class Copier:
         """Extend a copy from ``end`` to ``stop``."""
         origin, gaps = pair.topic.origin, self._gaps(pair)
         rate = self._options.bytes_per_second
-        size = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
+        limit = READ_BYTES if rate is None else min(READ_BYTES, int(rate / 4) + 1)
+        size = limit
 
         async def copy_one_read(offset: int) -> int:
             nonlocal end  # it stays behind if the read ends with unused offsets
+            nonlocal size
             fetched = await self._read(pair, offset, stop, size)
+            size = whole_batches(limit, fetched.next_batch_bytes)
             if self._temporary and (failure := self._failed.get(pair.source.tp.topic)):
                 raise CopyError(failure)  # or each partition would wait for the same timeout
             with self._source.budget.holding(len(fetched.data)):

@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 from collections.abc import Callable
+from contextlib import closing
 from itertools import accumulate
 from zlib import crc32
 
@@ -15,9 +16,10 @@ from kavka.client.admin.groups import committed_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer import batches, search
 from kavka.client.consumer.filter_parser import parse
-from kavka.client.consumer.search import Budget, Page, Query, find_records
+from kavka.client.consumer.search import Budget, Page, Query, ReadAhead, find_records
 from kavka.client.partitioner import murmur2
 from kavka.client.producer import Producer, ProducerRecord
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
@@ -101,6 +103,72 @@ async def append(cluster: ClusterClient, topic: str, logs: list[list[ProducerRec
     for start in range(0, max(map(len, logs)), 70):
         parts = {TopicPartition(topic, n): log[start : start + 70] for n, log in enumerate(logs)}
         await producer.write({tp: part for tp, part in parts.items() if part})
+
+
+@pytest.mark.parametrize("newest_first", [False, True])
+def test_reading_ahead_changes_no_result(
+    broker: BrokerProcess, topic: str, monkeypatch: pytest.MonkeyPatch, newest_first: bool
+) -> None:
+    monkeypatch.setattr(search, "_MARGIN", 20)
+    monkeypatch.setattr(search, "_FIRST_BYTES", 2_000)
+    write(broker, topic, [], [])
+    chance = random.Random(1)
+    values = b'{"n": 1}', b'{"n": 2}', b'{"n": 3}', b"unreadable"
+    times = [n if chance.random() < 0.8 else chance.randrange(900) for n in range(900)]
+    logs = [[ProducerRecord(chance.choice(values), timestamp=START + n) for n in times]] * 2
+    criteria = {"since": START + 50, "until": START + 600, "where": parse("n = 1")}
+    query = Query(topic=topic, newest_first=newest_first, limit=17, **criteria)
+
+    def totals(pages: list[Page], budget: Budget) -> object:
+        records = [each for page in pages for each in page.records]
+        if budget != Budget():  # partitions are not merged across the end of a budget
+            records.sort(key=lambda each: each.partition)
+        return records, sum(p.passed for p in pages), sum(p.unreadable for p in pages)
+
+    async def check(cluster: ClusterClient) -> None:
+        await append(cluster, topic, logs)
+        expected = await follow(cluster, query, Budget())
+        for budget in (Budget(), Budget(records=1), Budget(seconds=0)):
+            with closing(ReadAhead()) as read_ahead:
+                kept = msgspec.structs.replace(query, read_ahead=read_ahead)
+                pages = await follow(cluster, kept, budget)
+            assert totals(pages, budget) == totals(expected, budget)
+
+    run_admin(broker, check)
+
+
+def test_a_fetch_that_fails_between_pages_is_repeated(
+    broker: BrokerProcess, topic: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(broker, topic, [])
+    log = [ProducerRecord(b"<%d>%0200d" % (n, 0)) for n in range(3_000)]
+    fetch = search.fetch_with_outcomes
+
+    async def check(cluster: ClusterClient) -> None:
+        page_has_ended = asyncio.Event()
+        calls = []
+
+        async def fail_second(cluster, positions, **options):
+            calls.append(positions)
+            if len(calls) != 2:
+                return await fetch(cluster, positions, **options)
+            await page_has_ended.wait()
+            return dict.fromkeys(positions, KafkaError(ErrorCode.NETWORK_EXCEPTION, "lost"))
+
+        await append(cluster, topic, [log])
+        monkeypatch.setattr(search, "fetch_with_outcomes", fail_second)
+        monkeypatch.setattr(batches, "_STEP_RECORDS", 1)
+        monkeypatch.setattr(search, "_FIRST_BYTES", 100_000)
+        with closing(ReadAhead()) as read_ahead:
+            query = Query(topic=topic, contains=b"<100>", limit=1, read_ahead=read_ahead)
+            first = await find_records(cluster, query)
+            assert len(calls) == 2
+            page_has_ended.set()
+            query = msgspec.structs.replace(query, cursor=first.cursor)
+            rest = await follow(cluster, query, Budget())
+        assert sum(page.passed for page in [first, *rest]) == len(log)
+
+    run_admin(broker, check)
 
 
 def test_a_search_reads_each_record_once_and_reports_its_progress(

@@ -7,6 +7,7 @@ import json
 import tarfile
 from itertools import count
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -256,6 +257,21 @@ def test_an_export_holds_few_records_that_have_no_key_or_value(
     )
     assert [offset for step in steps for offset in step] == list(range(records))
     assert max(map(len, steps)) <= step_max
+
+
+def test_an_export_downloads_compressed_records_once(
+    broker: BrokerProcess, topic: str, tmp_path: Path, monkeypatch
+) -> None:
+    run_admin(broker, lambda cluster: topics.create_topics(cluster, [topics.NewTopic(topic, 1)]))
+    batch = {TopicPartition(topic, 0): [ProducerRecord(b"x" * 1_000)] * 1_000}
+    run_admin(broker, lambda cluster: Producer(cluster, codec=GZIP).write(batch))
+    fetch = AsyncMock(wraps=export.fetch_with_outcomes)
+    monkeypatch.setattr(export, "_DECODED_CHARACTERS_MAX", 100_000)
+    monkeypatch.setattr(export, "fetch_with_outcomes", fetch)
+    [task] = run_console(
+        broker, MemoryStore({}), tmp_path, lambda t: t.begin(ALICE, "export", Export(topic))
+    ).values()
+    assert (task.result["records"], fetch.await_count) == (1_000, 1)
 
 
 def test_a_segments_export_is_an_archive_of_the_log(
