@@ -241,11 +241,14 @@ def test_batches_grow_within_the_limits(tmp_path, bulk_input, limit, options, re
 
 
 @pytest.mark.parametrize("options", ["", "--batch-size 500000"])
-def test_a_request_has_a_batch_for_each_partition(broker, topic, bulk_input, options):
+def test_a_request_has_a_batch_for_each_partition(broker, topic, bulk_input, monkeypatch, options):
+    adapt = Window.adapt  # a busy machine must not look like a narrow link
+    monkeypatch.setattr(Window, "adapt", lambda window, elapsed: adapt(window, 0))
+    monkeypatch.setattr("kavka.client.batch_sizing._LOOKUP_SECONDS", 60)
     kavka(broker, f"topics create {topic} -p 6").check_returncode()
     bulk_input()
     _, traffic = counted(broker, f"produce {topic} {options}")
-    assert traffic.round_trips <= 14, traffic  # three of them precede the first record
+    assert traffic.round_trips <= 9, traffic  # three of them precede the first record
 
 
 def test_batches_fit_a_request_limit_that_the_user_cannot_read(tmp_path, bulk_input):
