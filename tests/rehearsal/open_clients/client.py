@@ -15,7 +15,6 @@ from tests.rehearsal.open_clients import driver
 PARTITIONS = 3
 _PAUSE = 0.5  # seconds after an error, and between looks for work
 _WRITE_PAUSE = 2  # seconds between a producer's rounds
-_CLOSE_SECONDS = 30
 
 
 class ClientError(Exception):
@@ -77,12 +76,12 @@ class Client:
     def begin_stop(self) -> None:
         self._stopping.set()
 
-    def stop(self) -> None:
-        """Close the client, and kill its process even if that hangs."""
+    def stop(self, deadline: float) -> None:
+        """Close the client, and kill its process at the ``deadline`` if that hangs."""
         if self.process is None:
             return
         self.begin_stop()
-        self._thread.join(_CLOSE_SECONDS)
+        self._thread.join(max(0, deadline - time.monotonic()))
         self.process.kill()
         self._thread.join()
         with contextlib.suppress(BrokenPipeError):

@@ -32,6 +32,7 @@ _WITH_NEW_GROUPS = ("java", "librdkafka")
 SHARE_GROUPS = [f"{library}-share" for library in _WITH_NEW_GROUPS]
 _RECOVERY_SECONDS = 75  # longer than a session, a record's lock and a transaction can last
 _START_SECONDS = 2 * PATIENCE  # twenty processes start slowly on a busy machine
+_CLOSE_SECONDS = 60
 _ERRORS_MAX = 30  # from healthy brokers, after which waiting is useless
 _ROUNDS = 2  # the first may have begun before the brokers were healthy
 
@@ -85,8 +86,9 @@ class Fleet:
     def _stop(self, clients: Sequence[Client]) -> None:
         for each in clients:
             each.begin_stop()
+        deadline = time.monotonic() + _CLOSE_SECONDS
         for each in clients:
-            each.stop()
+            each.stop(deadline)
 
     def acknowledged(self) -> set[str]:
         return set().union(*(each.acknowledged for each in self.producers)) - self._written_off

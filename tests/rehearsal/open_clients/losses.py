@@ -242,6 +242,7 @@ def wrong_zookeeper(stage: Stage) -> None:
     """Let a broker take records under epochs that the cluster lacks. Kafka has no ZooKeeper."""
     stray = stage.add_broker(2)
     stage.move_topic([1, 2])
+    stage.fleet.stop()  # running clients would not learn of that broker for five minutes
     stage.work()
     saved = stage.zookeeper.back_up()
     stage.broker.kill()
