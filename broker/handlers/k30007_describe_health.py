@@ -3,6 +3,7 @@
 Reports the state of the ZooKeeper connection, offline and slow log directories, the effects of the
 capacity policy, the earliest certificate expiry and the bandwidth limit. Requires Describe or
 ClusterAction on the cluster. Starting a scrubbing pass or removing deleted files requires Alter.
+On request, it also tests whether other registered brokers respond.
 """
 
 import asyncio
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka import __version__
 from kavka.audit.log import audit
+from kavka.broker.cluster.peer_probe import probe_peers
 from kavka.broker.console_host.data import can_evaluate_alarms
 from kavka.broker.handlers.broker_rules import describe_rules
 from kavka.broker.health.inspections import inspect
@@ -102,6 +104,10 @@ async def handle(
     _add_standing_problems(broker, request, response)
     if body.with_capacity:
         response.capacity = await broker.capacity.report(broker.clock.wall_ms())
+    if body.probe_brokers and broker.peers is not None:
+        responding = await probe_peers(broker.peers, broker.metadata, body.probe_brokers)
+        response.responding_brokers = responding
+        response.has_probed = True
     if broker.rollback is not None:
         response.zookeeper_problem = broker.rollback.problem or ""
     if zookeeper is ZooKeeperState.CONNECTED and broker.store_monitor is not None:

@@ -41,6 +41,7 @@ class DescribeHealthRequest(Message, key=30_007, versions=(0, 0), flexible=0):
     start_scrub: bool = boolean(tag=1)  # first start a scrubbing pass in each log directory
     with_capacity: bool = boolean(tag=10)  # fill in capacity
     remove_deleted: bool = boolean(tag=11)  # first remove the files that wait for their deletion
+    probe_brokers: list[int] = array(int32, tag=12)  # test whether these brokers respond
 
 
 class ShortIsr(Struct):
@@ -164,3 +165,5 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request
     unused_listeners: list[str] = array(string, tag=71)  # no request since the broker started
     problems: list[StandingProblem] = array(StandingProblem, tag=80)
+    has_probed: bool = boolean(tag=90)  # false from a release that ignores probe_brokers
+    responding_brokers: list[int] = array(int32, tag=91)  # probed, and served a new connection

@@ -38,6 +38,7 @@ from kavka.client.diagnostics.risks import (
 )
 from kavka.client.diagnostics.spread import check_spread
 from kavka.client.diagnostics.stranded import check_stranded
+from kavka.client.diagnostics.witnesses import Unreached, ask_witnesses
 from kavka.client.identity import ids_differ
 from kavka.client.settings import (
     ClientSettings,
@@ -66,7 +67,8 @@ _SLOW_DNS_ADVICE: Final = (
     "responds"
 )
 _FROZEN_ADVICE: Final = (
-    "The broker may be frozen or overloaded. Check its process and host, then restart it"
+    "The broker may be frozen or overloaded, or a proxy may not reach it. Repeat this check on "
+    "the broker's host, and restart the broker if it does not respond there either"
 )
 _ADVERTISED_ADVICE: Final = (
     "Set the broker's advertised.listeners to an address that clients can reach"
@@ -74,6 +76,17 @@ _ADVERTISED_ADVICE: Final = (
 _STOPPED_ADVICE: Final = (
     "The broker has probably just stopped or lost its network, and is still registered. If it is "
     "running, repeat this check with its own address as --bootstrap-server"
+)
+_BLOCKED_ADVICE: Final = (
+    f"Let port {{port}} through the firewall and any NAT. {_ADVERTISED_ADVICE}, if this is not "
+    "one, and check that its listener is not bound to loopback"
+)
+_UNSERVED_ADVICE: Final = (
+    "Check any firewall or proxy in front of port {port}, and the listener's connection limits"
+)
+_UNCONFIRMED_ADVICE: Final = (
+    "The broker is still registered. A firewall may block port {port}, or the broker has just "
+    "stopped or is frozen"
 )
 
 
@@ -83,6 +96,7 @@ class _Session(NamedTuple):
     cluster: ClusterClient
     metadata: MetadataResponse
     identity: Identity
+    address: BrokerAddress
 
 
 class _Visit(NamedTuple):
@@ -113,10 +127,11 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
         visit = partial(_visit, settings, sessions[0].metadata.cluster_id, ids)
         outcomes = await asyncio.gather(*map(visit, addresses, names))
         visits = dict(zip(addresses, outcomes, strict=True))
-        findings, reports = _check_addresses(sessions, visits)
-        for finding in findings:
-            yield finding
-        for finding in await _check_cluster(settings, sessions, visits, reports):
+        reports = _reports(sessions, visits)
+        unreached = await _examine_unreached(settings, sessions, visits, set(ids) - reports.keys())
+        for address, outcome in visits.items():
+            yield _advertised(address, outcome, reports, unreached)
+        for finding in await _check_cluster(settings, sessions, visits, reports, unreached):
             yield finding
 
 
@@ -126,10 +141,8 @@ def _advertised_addresses(sessions: list[_Session]) -> list[BrokerAddress]:
     return list(dict.fromkeys(addresses))
 
 
-def _check_addresses(
-    sessions: list[_Session], visits: dict[BrokerAddress, _Visit]
-) -> tuple[list[Finding], Reports]:
-    """Return a finding for each advertised address, and the reports of the running brokers."""
+def _reports(sessions: list[_Session], visits: dict[BrokerAddress, _Visit]) -> Reports:
+    """Return the reports of the brokers that have responded to this client."""
     reports = {
         each.identity.broker_id: each.identity.report
         for each in sessions
@@ -139,12 +152,26 @@ def _check_addresses(
         # No advertised address works, although one of these brokers responded as the bootstrap
         # server. Treat the brokers as running, so that the addresses are blamed.
         reports = dict.fromkeys(sorted(address.node_id for address in visits))
-    findings = []
     for address, visit in visits.items():
-        findings.append(_advertised(address, visit, is_running=address.node_id in reports))
         if visit.failure is None:
             reports.setdefault(address.node_id, visit.identity.report)
-    return findings, reports
+    return reports
+
+
+async def _examine_unreached(
+    settings: ClientSettings,
+    sessions: list[_Session],
+    visits: dict[BrokerAddress, _Visit],
+    brokers: set[int],
+) -> Unreached:
+    """Ask each broker that has reported its health about the ``brokers`` that did not respond."""
+    if not brokers:
+        return Unreached()
+    contacts = [(each.address, each.identity) for each in sessions]
+    contacts += [(address, visit.identity) for address, visit in visits.items()]
+    addresses = {each.broker_id: address for address, each in contacts if each.report is not None}
+    witnesses = [_client(settings, each.host, each.port) for each in addresses.values()]
+    return await ask_witnesses(witnesses, brokers)
 
 
 async def _check_cluster(
@@ -152,9 +179,10 @@ async def _check_cluster(
     sessions: list[_Session],
     visits: dict[BrokerAddress, _Visit],
     reports: Reports,
+    unreached: Unreached,
 ) -> list[Finding]:
     """Check the health of the cluster as a whole, and what puts it at risk."""
-    cluster, metadata, _ = sessions[0]
+    cluster, metadata, _, _ = sessions[0]
     identities = [each.identity for each in sessions] + [each.identity for each in visits.values()]
     visited = [address for address, visit in visits.items() if not visit.failure]
     racks = {each.node_id: each.rack for each in metadata.brokers}
@@ -170,7 +198,7 @@ async def _check_cluster(
         *await check_internal_topics(cluster, metadata, reports),
         *await check_dead_letter_topics(cluster, reports),
     ]
-    health = await check_health(cluster, metadata, reports)
+    health = await check_health(cluster, metadata, reports, unreached)
     if not all(each.good for each in others):  # do not say that all checks passed
         health = [each for each in health if not (each.good and each.conclusive)]
     return health + others
@@ -235,7 +263,7 @@ async def _server(
     detail = f"{len(response.brokers)} brokers, {len(response.topics)} visible topics"
     yield Finding("cluster", host_port, True, detail)
     identity = await identify(cluster, broker_ids(response))
-    sessions.append(_Session(cluster, response, identity))
+    sessions.append(_Session(cluster, response, identity, address))
 
 
 def _failure(step: Step, address: BrokerAddress, error: Exception, advice: str) -> Finding:
@@ -298,7 +326,8 @@ async def connect(settings: ClientSettings, address: BrokerAddress) -> Finding:
             host_port,
             False,
             describe_os_error(error),
-            "Check that the broker is running and has a listener on this port",
+            "Check that the broker is running and has a listener on this port, and that no "
+            "firewall rejects the connection",
         )
     writer.close()
     return Finding("connection", host_port, True, "the port is open")
@@ -458,22 +487,36 @@ async def _cluster_id(cluster: ClusterClient) -> str | None:
     return cluster.cluster_id
 
 
-def _advertised(address: BrokerAddress, visit: _Visit, *, is_running: bool) -> Finding:
-    """Convert the result of contacting a broker's advertised address to a finding with advice.
-
-    ``is_running`` is true if the broker has responded at another address.
-    """
+def _advertised(
+    address: BrokerAddress, visit: _Visit, reports: Reports, unreached: Unreached
+) -> Finding:
+    """Convert the result of contacting a broker's advertised address to a finding with advice."""
     host_port, failure = format_address(address.host, address.port), visit.failure
     if failure is None:
         detail = f"broker {address.node_id} is reachable"
         return Finding("advertised address", host_port, True, detail)
-    if is_running or failure.step == "name":
-        advice: str | None = _ADVERTISED_ADVICE
-    elif failure.step == "connection" and failure.advice != _FROZEN_ADVICE:
-        advice = _STOPPED_ADVICE
-    else:
-        advice = failure.advice
+    advice = _address_advice(address, failure, reports, unreached)
+    if address.node_id in unreached.running:
+        advice = f"The broker is running: other brokers reach it. {advice}"
     detail = (
         f"broker {address.node_id} advertises this address, but connecting failed: {failure.detail}"
     )
     return Finding("advertised address", host_port, False, detail, advice)
+
+
+def _address_advice(
+    address: BrokerAddress, failure: Finding, reports: Reports, unreached: Unreached
+) -> str | None:
+    """Return the advice for an advertised address that fails, given what is known of its broker."""
+    if failure.step == "name":
+        return _ADVERTISED_ADVICE
+    if failure.step != "connection":
+        return failure.advice
+    if address.node_id in unreached.unconfirmed:
+        return _UNCONFIRMED_ADVICE.format(port=address.port)
+    is_port_open = failure.advice == _FROZEN_ADVICE
+    is_running = address.node_id in reports or address.node_id in unreached.running
+    if is_running:
+        advice = _UNSERVED_ADVICE if is_port_open else _BLOCKED_ADVICE
+        return advice.format(port=address.port)
+    return _FROZEN_ADVICE if is_port_open else _STOPPED_ADVICE

@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import Final, Literal, NamedTuple
 
 import msgspec
@@ -19,8 +19,16 @@ from kavka.client.admin.statistics import request_report
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.health import assess
-from kavka.client.diagnostics.health_checks import Facts, HealthCheck, Reports, with_leader_reports
+from kavka.client.diagnostics.health_checks import (
+    Facts,
+    HealthCheck,
+    Reports,
+    down_summary,
+    name_brokers,
+    with_leader_reports,
+)
 from kavka.client.diagnostics.replaced_leaders import ReplacedLeader, find_replaced_leaders
+from kavka.client.diagnostics.witnesses import Unreached
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
 from kavka.protocol.messages.k32_describe_configs import (
@@ -125,7 +133,7 @@ def check_health_requests(identities: Iterable[Identity]) -> list[Finding]:
 
 
 async def check_health(
-    cluster: ClusterClient, bootstrap: MetadataResponse, reports: Reports
+    cluster: ClusterClient, bootstrap: MetadataResponse, reports: Reports, unreached: Unreached
 ) -> list[Finding]:
     """Check the cluster's health, without trusting the bootstrap server's metadata alone."""
     views = await read_views(cluster, reports)
@@ -137,6 +145,9 @@ async def check_health(
         stale &= differing(views)
         if replaced:
             replaced &= await find_replaced_leaders(cluster, views)
+    # That this client cannot reach a broker says nothing about the broker's partitions and roles.
+    without_report = unreached.running | unreached.unconfirmed
+    reports = {**reports, **dict.fromkeys(without_report)}
     facts = await _collect_facts(cluster, controller_view(views) or bootstrap, views, reports)
     findings = [
         Finding(
@@ -149,7 +160,19 @@ async def check_health(
         for node in sorted({node for node, _ in stale})
     ]
     findings += _replaced_leader_findings(replaced)
-    return findings + [each for each in health_findings(facts) if not (findings and each.good)]
+    checked = [
+        each for each in health_findings(facts, without_report) if not (findings and each.good)
+    ]
+    return [*_unconfirmed_findings(unreached.unconfirmed), *findings, *checked]
+
+
+def _unconfirmed_findings(brokers: Collection[int]) -> Iterator[Finding]:
+    if brokers:
+        advice = (
+            "No other broker could confirm this, so a firewall may be the cause. Repeat this check "
+            "on the broker's host"
+        )
+        yield Finding("health", "Brokers", False, down_summary(sorted(brokers)), advice)
 
 
 def _replaced_leader_findings(replaced: set[ReplacedLeader]) -> Iterator[Finding]:
@@ -196,10 +219,11 @@ async def _collect_facts(
     return Facts(controller, [each.node_id for each in metadata.brokers], reports, topics, min_isr)
 
 
-def health_findings(facts: Facts) -> Iterator[Finding]:
+def health_findings(facts: Facts, unreached: Collection[int] = ()) -> Iterator[Finding]:
     """Run the cluster health checks, and yield a finding for each problem.
 
     Checks that could not be decided for lack of data are reported together in one more finding.
+    The ``unreached`` brokers have no report because this client cannot connect to them.
     """
     health = assess(facts)
     by_name = health.checks.by_name()
@@ -213,11 +237,14 @@ def health_findings(facts: Facts) -> Iterator[Finding]:
         yield Finding("health", "advice", True, _detail_of(each), each.advice, conclusive=False)
     if unknown := [each.title for each in checks if each.state == "unknown"]:
         advice = None
-        if None in facts.reports.values():
+        without_report = {node for node, report in facts.reports.items() if report is None}
+        if without_report.difference(unreached):
             advice = (
                 "Only Kavka brokers report their health, and only to users who have Describe and "
                 "DescribeConfigs on the cluster"
             )
+        elif unreached:
+            advice = f"These checks need a connection to {name_brokers(unreached)}"
         detail = f"could not be checked: {', '.join(unknown)}"
         yield Finding("health", "cluster", True, detail, advice, conclusive=False)
 

@@ -217,13 +217,18 @@ def brokers(cluster: Cluster) -> HealthCheck:
     return HealthCheck(
         title=title,
         state="critical",
-        summary=tr("Broker %(id)s is down or not responding", id=down[0])
-        if len(down) == 1
-        else tr("Brokers %(ids)s are down or not responding", ids=", ".join(map(str, down))),
+        summary=down_summary(down),
         count=len(down),
         brokers=down,
         advice=tr("Check the broker's process, host and log, then restart it."),
     )
+
+
+def down_summary(down: list[int]) -> str:
+    """Return the sentence that names the brokers that do not respond."""
+    if len(down) == 1:
+        return tr("Broker %(id)s is down or not responding", id=down[0])
+    return tr("Brokers %(ids)s are down or not responding", ids=", ".join(map(str, down)))
 
 
 def controller(cluster: Cluster) -> HealthCheck:
