@@ -16,6 +16,7 @@ from kavka.cli.options import grouped_options
 from kavka.cli.output import shell_words
 from kavka.cli.service_variables import CONSOLE_ENV, REGISTRY_URL_ENV
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
+from kavka.config.text_files import decode
 from kavka.runtime import children, platform
 
 if TYPE_CHECKING:
@@ -184,7 +185,7 @@ def _rules(choices: _Choices, timeout: float | None) -> "Sweep":
         raise ValueError(f"--timeout must be above 0 and at most {TIMEOUT_MAX}")
     accepted = [Acceptance.parse(each, "--accept") for each in choices.accept]
     if file := choices.accept_file:
-        for line in map(str.strip, file.read_text("utf-8-sig").splitlines()):
+        for line in map(str.strip, decode(file.read_bytes()).splitlines()):
             if line and not line.startswith("#"):
                 accepted.append(Acceptance.parse(line, str(file)))
     return Sweep(choices.depth, timeout, accepted)
