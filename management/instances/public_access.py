@@ -120,7 +120,7 @@ async def _certify(cluster: ClusterClient, folder: Folder, instance: Instance, h
     issuers = {certificate.issuer for each in lacking for certificate in each.certificates}
     is_uploaded = any(each.replaced for each in lacking)
     if not is_uploaded and issuers == {security.authority_name(folder.path)}:
-        await security.add_to_certificate(folder.path, host)
+        await security.add_to_certificate(folder.path, instance, host)
         for _ in range(_POLLS_MAX):
             await asyncio.sleep(_POLL_SECONDS)
             if not await _lacking(cluster, instance, host):

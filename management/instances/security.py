@@ -125,12 +125,11 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     draft.unlink()
 
 
-async def add_to_certificate(folder: Path, host: str) -> None:
+async def add_to_certificate(folder: Path, instance: Instance, host: str) -> None:
     """Renew the generated certificate with one more name. Raises InstanceError."""
     directory = str(folder / CERTIFICATES)
-    await _kavka(
-        "certs", "generate", "--dir", directory, "--host", host, "--overwrite", "--keep-ca"
-    )
+    hosts = (f"--host={instance.host}", f"--host={host}")  # the first one is for certs/clients
+    await _kavka("certs", "generate", "--dir", directory, *hosts, "--overwrite", "--keep-ca")
 
 
 def authority_name(folder: Path) -> str:

@@ -1,6 +1,8 @@
 """The ``kavka certs`` commands: generate, inspect and replace TLS certificates."""
 
 import os
+import re
+import stat
 from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Final
@@ -14,6 +16,8 @@ from kavka.config import load
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
 from kavka.config.option import ConfigError
+from kavka.config.text_files import TextError, read_text
+from kavka.runtime.addresses import format_address
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -113,7 +117,8 @@ def generate(
     The files have the names used in Kafka's documentation. Passwords are random unless you pass
     --password-file, and are written only to files that other users cannot read. Existing files are
     replaced only with --overwrite, and client settings with a password never. With --keep-ca, all
-    client settings stay unless you pass --config, --user or --mechanism.
+    client settings stay unless you pass --config, --user or --mechanism, but the first --host
+    replaces the previous one in them.
     """
     # Imported lazily to keep the other commands and --help fast.
     import secrets
@@ -129,7 +134,8 @@ def generate(
     password, client_password = _passwords(
         None if password_file is None else Path(password_file), location if keep_ca else None
     )
-    names = _names([*hosts, *(_earlier_names(location) if keep_ca else ())])
+    earlier_names = _earlier_names(location) if keep_ca else []
+    names = _names([*hosts, *earlier_names])
     maker = generation.CertificateGenerator(datetime.now(UTC), days, os.urandom)
     files: list[GeneratedFile] = []
     if keep_ca:
@@ -145,9 +151,15 @@ def generate(
     files += _stores(maker, authority, names, client_name, password, client_password)
     files += _settings(location, password, client_password)
     is_renewal = keep_ca and (location / "clients").is_dir() and not _describes_clients()
-    if not is_renewal:
+    if is_renewal:
+        clients = _with_new_host(location, earlier_names[0], names[0]) if earlier_names else []
+        remedy = f"To use {names[0]}, edit it"
+    else:
         endpoints = _endpoints(config, config_path, names[0])
-        files += _unless_completed(location, _client_settings(location, endpoints, mechanism, user))
+        clients = _client_settings(location, endpoints, mechanism, user)
+        remedy = "To replace it, delete it"
+    clients = _unless_completed(location, clients, remedy)
+    files += clients
     _write(location, files, overwrite)
     end = min(generation.valid_until(authority.certificate), datetime.now(UTC) + maker.life)
     click.echo(
@@ -155,7 +167,10 @@ def generate(
         f"The certificates are valid for {', '.join(names)} until {end:%Y-%m-%d}."
     )
     if is_renewal:
-        click.echo("Running brokers load them within seconds. The client settings are unchanged.")
+        outcome = "The client settings are unchanged."
+        if clients:
+            outcome = f"{len(clients)} client files now name {names[0]}."
+        click.echo(f"Running brokers load them within seconds. {outcome}")
         return 0
     click.echo(
         f"Broker: add listeners with SSL or SASL_SSL to {_SERVER_SETTINGS} and run "
@@ -378,6 +393,29 @@ def _client_settings(
     return files
 
 
+def _with_new_host(directory: "Path", old: str, new: str) -> "list[GeneratedFile]":
+    """Return the client files that name the host ``old``, with ``new`` in its place.
+
+    They are not generated again, which would lose their ports, user, mechanism and edits.
+    """
+    from kavka.security.tls.generate import GeneratedFile
+
+    files = []
+    for path in sorted((directory / "clients").iterdir()):
+        port = path.stem.rpartition("-")[2]
+        if not port.isdecimal():
+            continue
+        old_address = re.escape(format_address(old, int(port)))
+        pattern = rf"(?<![\w.-]){old_address}\b"
+        with suppress(OSError):
+            data = path.read_bytes()
+            changed = re.sub(pattern.encode(), format_address(new, int(port)).encode(), data)
+            if changed != data:
+                is_private = not path.stat().st_mode & stat.S_IROTH
+                files.append(GeneratedFile(f"clients/{path.name}", changed, is_private))
+    return files
+
+
 def _describes_clients() -> bool:
     """Return whether an option that is only for the client settings was given."""
     source_of = click.get_current_context().get_parameter_source
@@ -385,7 +423,9 @@ def _describes_clients() -> bool:
     return any(each is not click.core.ParameterSource.DEFAULT for each in sources)
 
 
-def _unless_completed(directory: "Path", files: "list[GeneratedFile]") -> "list[GeneratedFile]":
+def _unless_completed(
+    directory: "Path", files: "list[GeneratedFile]", remedy: str
+) -> "list[GeneratedFile]":
     """Leave out the client files in which a password has replaced the placeholder."""
     from kavka.security.tls.client_files import Login
 
@@ -393,10 +433,10 @@ def _unless_completed(directory: "Path", files: "list[GeneratedFile]") -> "list[
     for file in files:
         path = directory / file.name
         text = ""
-        with suppress(OSError):
-            text = path.read_text(errors="replace")
+        with suppress(TextError):
+            text = read_text(path)
         if "mechanism" in text.lower() and Login().password not in text:
-            click.echo(f"Kept {path}, which has a password. To replace it, delete it", err=True)
+            click.echo(f"Kept {path}, which has a password. {remedy}", err=True)
         else:
             remaining.append(file)
     return remaining

@@ -164,6 +164,39 @@ def test_keep_ca_reuses_the_authority(generated: Path, tmp_path: Path) -> None:
     assert (directory / "server.tls.properties").read_text() == settings, "passwords are kept"
 
 
+def test_a_renewal_puts_a_new_host_into_the_client_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    config = tmp_path / "server.properties"
+    config.write_text("listeners=SASL_SSL://:7001,SSL://:7002,PLAINTEXT://not-old.test:7003")
+    generate = ["certs", "generate", "--dir", str(tmp_path)]
+    assert execute([*generate, "--host=old.test", f"--config={config}", "--user=alice"]) == 0
+    clients = tmp_path / "clients"
+    completed = clients / "java-7001.properties"
+    completed.write_text(completed.read_text().replace(Login().password, "secret"))
+    edited = clients / "java-7002.properties"
+    edited.write_text(edited.read_text() + "ssl.key.password=secret\n")
+    edited.chmod(0o600)
+    expected = {path: path.read_text() for path in clients.iterdir()}
+    for path in expected:
+        if path != completed and "7003" not in path.name:
+            expected[path] = expected[path].replace("old.test:", "new.test:")
+
+    assert execute([*generate, "--host=new.test", "--overwrite", "--keep-ca"]) == 0
+    assert {path: path.read_text() for path in clients.iterdir()} == expected
+    assert "new.test:7002" in edited.read_text()
+    assert stat.S_IMODE(edited.stat().st_mode) == 0o600
+    assert f"Kept {completed}" in capsys.readouterr().err
+
+
+def test_a_client_file_in_utf_16_keeps_its_password(tmp_path: Path) -> None:
+    completed = tmp_path / "clients" / "java-9093.properties"
+    completed.parent.mkdir()
+    completed.write_text("sasl.mechanism=PLAIN\npassword=secret\n", "utf-16")
+    assert execute(["certs", "generate", "--dir", str(tmp_path), "--overwrite"]) == 0
+    assert "secret".encode("utf-16-le") in completed.read_bytes()
+
+
 @pytest.mark.parametrize(
     ("arguments", "reason"),
     [
