@@ -17,7 +17,6 @@ from kavka.management.web.page import page
 from kavka.management.web.remarks import uneven_leaders
 from kavka.management.web.traffic import traffic
 from kavka.protocol.errors import KafkaError
-from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -41,6 +40,7 @@ class TopicReplicas(msgspec.Struct):
     """
 
     topic: str
+    is_internal: bool
     leads: list[int]
     follows: list[int]
     out_of_sync: list[int]
@@ -52,11 +52,13 @@ async def show(call: Call, broker: int, query: ListQuery) -> Response:
     cluster, topics = await cluster_state(call)
     described = find_broker(cluster, broker)
     hosted = _replicas_by_topic(topics, broker)
+    internal_topics = sum(each.is_internal for each in hosted)
     return page(
         call,
         "broker",
         name=broker,
-        topics=len(hosted),
+        topics=len(hosted) - internal_topics,
+        internal_topics=internal_topics,
         traffic=await traffic(call, [broker], [each.id for each in cluster.brokers]),
         row=(await rows_of(call, [described], topics))[0],
         found=page_of(hosted, query, lambda row: row.topic),
@@ -98,9 +100,10 @@ def _replicas_by_topic(topics: list[Topic], broker: int) -> list[TopicReplicas]:
             rows.append(
                 TopicReplicas(
                     topic.name,
+                    topic.internal,
                     [each.index for each in hosted if each.leader == broker],
                     [each.index for each in hosted if each.leader != broker],
                     [each.index for each in hosted if broker not in each.isr],
                 )
             )
-    return sorted(rows, key=lambda row: (not row.out_of_sync, row.topic in INTERNAL_TOPICS))
+    return sorted(rows, key=lambda row: (not row.out_of_sync, row.is_internal))

@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from kavka.management.metrics.sampler import Sample
     from kavka.management.metrics.values import Key
 
-_DEFAULT_NAME: Final = "kafka_cluster"  # default cluster name, as in the managed Kafka service
 _LAGGING_MAX: Final = 5  # number of lagging groups to show
 _EFFECTS: Final = ("offline_partitions", "under_min_isr", "under_replicated", "producers")
 
@@ -84,7 +83,6 @@ async def home(call: Call) -> Response:
     return page(
         call,
         "overview",
-        name=call.instance_name or _DEFAULT_NAME,
         cluster=cluster,
         health=found,
         causes=_causes(found),
@@ -101,6 +99,7 @@ async def home(call: Call) -> Response:
         rows=await rows_of(call, cluster.brokers, topics),
         uneven=uneven_leaders(leaders, sample.reading),
         topics=len(user_topics),
+        internal_topics=len(topics) - len(user_topics),
         partitions=sum(len(each.partitions) for each in user_topics),
         internal_partitions=sum(len(each.partitions) for each in topics if each.internal),
         groups=len(groups),
