@@ -48,7 +48,8 @@ class InstanceInfo(msgspec.Struct, kw_only=True):
     """Description of an instance (a cluster on this host).
 
     ``connect_address`` can be used as ``bootstrap.servers``. ``own`` is true if the console that
-    answers the request belongs to this instance.
+    answers the request belongs to this instance. ``new_addresses`` lists the addresses that a
+    pending scaling opens to other machines, which a firewall must admit.
 
     ``retention_policy`` and the fields after it are read from the instance's brokers. They are
     therefore set only when a single, running instance is requested. A broker setting is reported
@@ -77,6 +78,7 @@ class InstanceInfo(msgspec.Struct, kw_only=True):
     architecture: str
     extend_times: int
     connect_address: str
+    new_addresses: list[str]
     management_connect_address: list[str]
     ssl_enable: bool
     maintain_begin: str
@@ -119,6 +121,7 @@ def instance_info(instance: Instance) -> InstanceInfo:
         architecture=platform.machine(),
         extend_times=instance.extended,
         connect_address=instance.addresses,
+        new_addresses=instance.new_addresses,
         management_connect_address=instance.consoles,
         ssl_enable=instance.user is not None,
         maintain_begin=instance.maintain_begin,
@@ -330,7 +333,7 @@ class ScalingRequest(msgspec.Struct, forbid_unknown_fields=True):
 async def extend(
     call: Call, instance: str, body: ScalingRequest, *, dry_run: bool = False
 ) -> InstanceInfo:
-    """Scale up a running instance."""
+    """Scale up a running instance. A dry run returns the ``new_addresses`` in advance."""
     auditing.set_action(*_audit_labels(body.failed or Operation.EXTEND, instance))
     options = (body.flavour, body.storage, body.brokers, body.failed)
     if sum(each is not None for each in options) != 1:

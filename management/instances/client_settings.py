@@ -11,6 +11,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final, NamedTuple
+from urllib.parse import urlsplit
 
 from kavka.client.settings import read_file
 from kavka.config import jaas
@@ -145,7 +146,8 @@ def _target(instance: Instance, endpoints: list[Endpoint], password: str, stores
 def _write(folder: Path, instance: Instance, file: _File) -> None:
     text = file.render(file.target)
     if file.render is java:  # other clients reject unknown keys
-        text += _console_line(folder, instance, file.target.endpoint.host)
+        host = file.target.endpoint.host
+        text += _console_line(folder, instance, host) or _tunnel_line(file.path)
     write_file(file.path, text.encode(), PRIVATE)
 
 
@@ -162,4 +164,13 @@ def _console_line(folder: Path, instance: Instance, host: str) -> str:
     is_reachable = reached_at == host or is_local_client
     if port.isdecimal() and is_reachable:
         return f"console.url=https://{format_address(reached_at, int(port))}\n"
+    return ""
+
+
+def _tunnel_line(path: Path) -> str:
+    """Return the line of an existing file in which the user has named a forwarded console."""
+    with suppress(ConfigError, KeyError, ValueError):
+        url = read_file(str(path))["console.url"].strip()
+        if is_loopback(urlsplit(url).hostname or ""):
+            return f"console.url={url}\n"
     return ""

@@ -6,7 +6,7 @@ see :mod:`kavka.cli.commands.instance_inherit`.
 """
 
 import asyncio
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 from kavka.client.admin.addresses import Configs, plan_new_broker_listeners, read_configs
@@ -19,6 +19,7 @@ from kavka.management.instances.connection import connect_to_instance
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.addresses import format_address, is_loopback
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -85,6 +86,28 @@ def plan_external_listeners(
             used.add(port)
             settings.setdefault(node.id, {}).update(changes)
     return settings
+
+
+def exposed_addresses(
+    folder: Path, instance: Instance, new: Sequence[Node], listeners: Mapping[int, dict[str, str]]
+) -> list[str]:
+    """Return the advertised addresses of new brokers that are not confined to loopback.
+
+    A firewall must admit them. ``listeners`` is the result of :func:`plan_external_listeners`.
+    """
+    addresses = []
+    for node in new:
+        try:
+            config = _config(folder, instance, node, listeners.get(node.id, {}))
+        except ConfigError:
+            continue  # the broker reports the invalid setting when it starts
+        bound = {each.name: each.host for each in config.listeners}
+        for each in config.advertised_listeners:
+            is_confined = is_loopback(each.host) and is_loopback(bound[each.name])
+            if not is_confined:
+                own_ports = node.of_all_brokers(each.port)
+                addresses += [format_address(each.host, port) for port in own_ports]
+    return addresses
 
 
 def _has_default_addresses(instance: Instance, configs: Configs, listener: str) -> bool:

@@ -109,6 +109,7 @@ class PendingOperation(msgspec.Struct, frozen=True, kw_only=True):
     size: Size | None = None  # size after scaling
     before: Size | None = None  # size before scaling
     listeners: dict[int, dict[str, str]] = {}  # external listener settings of new brokers
+    addresses: list[str] = []  # at which other machines will reach the new brokers
     zookeeper: int | None = None  # ZooKeeper port, if a standalone broker becomes a cluster
     settings: dict[str, str] = {}  # broker settings to apply
     public: bool = False  # whether a new instance gets public access
@@ -167,6 +168,11 @@ class Instance(msgspec.Struct, frozen=True, kw_only=True):
     def addresses(self) -> str:
         """Value of ``bootstrap.servers`` for clients."""
         return ",".join(f"{self.host_of(node)}:{node.clients}" for node in self.nodes)
+
+    @property
+    def new_addresses(self) -> list[str]:
+        """The addresses that a pending scaling opens to other machines."""
+        return [] if self.work is None else self.work.addresses
 
     @property
     def broker_ids(self) -> list[int]:

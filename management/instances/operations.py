@@ -22,6 +22,7 @@ from kavka.management.instances import further_brokers, managed, ports
 from kavka.management.instances.connection import AUTO_CREATE
 from kavka.management.instances.errors import ImmutableSetting, InstanceError, InvalidInstanceState
 from kavka.management.instances.external_listeners import (
+    exposed_addresses,
     plan_external_listeners,
     read_listener_configs,
 )
@@ -357,13 +358,15 @@ def extend(
         zookeeper = ports.first_zookeeper(taken, current) if becomes_cluster else None
         if zookeeper is not None:
             taken.add(zookeeper)
+        listeners = plan_external_listeners(
+            current, configs, nodes, taken, public=public, cross=cross, folder=folder.path
+        )
         return replace(
             work,
             before=current.size,
             size=replace(size, nodes=grown.nodes),
-            listeners=plan_external_listeners(
-                current, configs, nodes, taken, public=public, cross=cross, folder=folder.path
-            ),
+            listeners=listeners,
+            addresses=exposed_addresses(folder.path, current, nodes, listeners),
             zookeeper=zookeeper,
         )
 
@@ -404,6 +407,7 @@ def recover_extension(
             size=failed.size,
             before=failed.before,
             listeners=failed.listeners,
+            addresses=failed.addresses if operation is Operation.RETRY else [],
             zookeeper=port,
         )
 

@@ -138,6 +138,18 @@ async def _confirm_interruption(call: Call, action: str, names: list[str]) -> Re
     return await confirmation_page(call, title, names, effect)
 
 
+async def _confirm_new_addresses(call: Call, name: str, request: ScalingRequest) -> Response | None:
+    """Return a page with the addresses that a scaling opens, unless the user has seen them."""
+    addresses = (await extend(call, name, request, dry_run=True)).new_addresses
+    if not addresses:
+        return None
+    effect = tr(
+        "The new brokers get these addresses. Let their ports through the firewall, or clients on "
+        "other machines will fail."
+    )
+    return await confirmation_page(call, tr("Scale"), addresses, effect)
+
+
 def _parse_creation(fields: dict[str, str]) -> InstanceSpec:
     texts = {name: text for name in _CREATE_FIELDS if (text := fields.get(name, "").strip())}
     request: dict[str, object] = {**texts, "enable_auto_topic": "enable_auto_topic" in fields}
@@ -187,6 +199,8 @@ async def change(call: Call, instance: str) -> Response:
                     "cross_vpc_addresses": _split(fields, "cross"),
                 }
                 request = converted(inputs, ScalingRequest)
+                if confirmation := await _confirm_new_addresses(call, instance, request):
+                    return confirmation
                 await extend(call, instance, request)
             case "restart" | "roll" | "freeze" | "unfreeze" | "cancel" as action:
                 later = "in_window" in fields

@@ -1,6 +1,9 @@
 """Public and cross-network listeners of brokers that are added to an instance."""
 
+from pathlib import Path
+
 import pytest
+from msgspec.structs import replace
 
 from kavka.client.admin.addresses import (
     PublicAccess,
@@ -9,7 +12,7 @@ from kavka.client.admin.addresses import (
 )
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
-from kavka.management.instances import external_listeners, ports
+from kavka.management.instances import external_listeners, files, ports
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Node
 from kavka.management.instances.states import State
@@ -71,6 +74,30 @@ def test_new_brokers_get_the_same_external_listeners() -> None:
 def test_each_new_broker_needs_distinct_addresses(public, cross, message) -> None:
     with pytest.raises(InstanceError, match=message):
         listeners(public, cross)
+
+
+@pytest.mark.parametrize(
+    ("host", "public", "expected"),
+    [
+        ("127.0.0.1", "", []),
+        ("db1", "", ["db1:51", "db1:1051"]),
+        ("127.0.0.1", "p:1", ["p:1", "p:1001"]),
+    ],
+)
+def test_every_address_beyond_loopback_is_named(tmp_path: Path, host, public, expected) -> None:
+    grown = replace(instance(State.RUNNING), host=host)
+    files.write_broker(tmp_path, grown, grown.nodes[0], grown.size)
+    new = replace(NEW[0], further=(1000,))
+    planned = {}
+    if public:
+        both = "PLAINTEXT://127.0.0.1:51,REPLICATION://127.0.0.1:52,PUBLIC_PLAIN://{}"
+        planned[new.id] = {
+            "listeners": both.format("127.0.0.1:1"),
+            "advertised.listeners": both.format(public),
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,"
+            "PUBLIC_PLAIN:PLAINTEXT",
+        }
+    assert external_listeners.exposed_addresses(tmp_path, grown, [new], planned) == expected
 
 
 def test_brokers_on_one_host_need_distinct_ports() -> None:

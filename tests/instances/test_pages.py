@@ -92,6 +92,12 @@ def test_pages_show_the_current_settings_of_the_brokers(browser: Browser, instan
     assert reported() == ("produce_reject", True)
 
 
+def test_the_registry_is_explained_for_an_instance(browser: Browser) -> None:
+    page = browser.get("/schemas").text
+    assert "kavka instance restart orders" in page
+    assert "kavka serve" not in page
+
+
 def test_the_creation_form_offers_and_validates_advanced_options(browser: Browser) -> None:
     form = browser.get("/instances").text
     assert "3 brokers with 2 vCPUs and 4 GB each, 300 partitions, 60 groups" in form

@@ -70,6 +70,25 @@ def test_copied_files_work_after_a_renewal_and_a_new_password(home, tmp_path):
     assert "client.id=edited" in own.read_text()
 
 
+@pytest.mark.long
+def test_a_forwarded_console_stays_in_the_public_file(home):
+    folder = create(home, brokers=1, public_address=PUBLIC)
+    file = client_settings.public_directory(folder.path) / "java-client.properties"
+    line = f"console.url={folder.read().consoles[0]}\n"
+    file.write_text(file.read_text() + line)
+    # A file without the password, as earlier releases wrote them, keeps the instance's own host.
+    own = next((folder.path / "certs/clients").glob("librdkafka-*"))
+    own.write_text(own.read_text().replace(PASSWORD, "**********"))
+    before = own.read_text()
+
+    operations.edit(folder, operations.InstanceUpdate(public_address="127.9.9.8"), "me")
+    finish(folder)
+    assert "bootstrap.servers=127.9.9.8:" in file.read_text()
+    assert line in file.read_text()
+    assert run("listeners", "list", "--context", str(file)).returncode == 0
+    assert own.read_text() == before
+
+
 @pytest.mark.parametrize(
     ("profile", "host", "message"),
     [

@@ -176,6 +176,9 @@ def create(
     settings = parse_pairs(assignments, "set")
     folder = operations.create(home, spec, home.person, port=port, settings=settings)
     if no_wait:
+        if public_address is not None:
+            advice = f"kavka instance show {name}"
+            click.echo(f"For the public ports, run this once it is ready: {advice}", err=True)
         return 0
     follow(folder, folder.read())
     created = folder.read()
@@ -421,7 +424,11 @@ def extend(
     undo: bool,
     no_wait: bool,
 ) -> int:
-    """Scale up a running instance."""
+    """Scale up a running instance.
+
+    If other machines connect to the instance, the command first prints the new brokers' addresses,
+    which a firewall must admit.
+    """
     from kavka.management.instances import operations
     from kavka.management.instances.states import Operation
 
@@ -443,6 +450,9 @@ def extend(
             public=public,
             cross=cross,
         )
+    if started.new_addresses:
+        click.echo(f"New addresses: {','.join(started.new_addresses)}")
+        click.echo("Let their ports through the firewall, or clients on other machines will fail")
     if not no_wait:
         follow(folder, started)
         click.echo(f"{started.name}: {folder.read().addresses}")

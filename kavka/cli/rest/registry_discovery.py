@@ -26,9 +26,10 @@ async def discover(cluster: ClusterClient, tls: Mapping[str, str]) -> list[str]:
     announced = list(dict.fromkeys(await schema_registry.registry_urls(cluster)))
     if not announced:
         raise NoRegistry(
-            "No schema registry was found. Specify --schema-registry-url, or start the broker "
-            "with --schema-registry. Finding the built-in registry requires DescribeConfigs on "
-            "the cluster"
+            "No schema registry was found. Specify --schema-registry-url, or set "
+            "schema.registry.listener=HOST:8081 in the broker's file (for an instance, "
+            "broker-1.properties) and restart it. Finding the built-in registry requires "
+            "DescribeConfigs on the cluster"
         )
     verdicts = await asyncio.gather(*(_belongs_to(cluster, url, tls) for url in announced))
     if not any(verdicts):
