@@ -78,8 +78,8 @@ _STOPPED_ADVICE: Final = (
     "running, repeat this check with its own address as --bootstrap-server"
 )
 _BLOCKED_ADVICE: Final = (
-    f"Let port {{port}} through the firewall and any NAT. {_ADVERTISED_ADVICE}, if this is not "
-    "one, and check that its listener is not bound to loopback"
+    "Let port {port} through the firewall and any NAT, and do not bind its listener to loopback. "
+    + _ADVERTISED_ADVICE
 )
 _UNSERVED_ADVICE: Final = (
     "Check any firewall or proxy in front of port {port}, and the listener's connection limits"
