@@ -26,6 +26,7 @@ from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, get
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.views import own_folder, select
+from kavka.management.web.cluster_name import cluster_name
 from kavka.management.web.page import page
 from kavka.management.web.remarks import uneven_leaders
 from kavka.runtime.texts import enumeration, tr
@@ -83,6 +84,7 @@ async def home(call: Call) -> Response:
     return page(
         call,
         "overview",
+        name=cluster_name(call),
         cluster=cluster,
         health=found,
         causes=_causes(found),
