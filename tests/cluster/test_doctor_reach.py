@@ -22,7 +22,10 @@ DOWN = "Broker 2 is down or not responding"
 
 @contextmanager
 def with_closed_address(
-    zookeeper: ZooKeeper, directory: Path, settings: dict[str, str] | None = None
+    zookeeper: ZooKeeper,
+    directory: Path,
+    settings: dict[str, str] | None = None,
+    registry: str = "",
 ) -> Iterator[tuple[Cluster, int]]:
     """Run two brokers, and yield the port that broker 2 advertises but does not listen on.
 
@@ -41,6 +44,8 @@ def with_closed_address(
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT",
             "inter.broker.listener.name": "INTERNAL",
         }
+        if broker_id == 1:
+            own["schema.registry.listener"] = registry
         cluster.add(broker_id, own)
     try:
         cluster[1].start()  # becomes the controller
@@ -120,3 +125,14 @@ def test_without_evidence_no_restart_is_advised(zookeeper: ZooKeeper, tmp_path: 
         assert_is_unconfirmed(cluster)
         cluster[2].kill()
         assert_is_unconfirmed(cluster)
+
+
+@pytest.mark.long
+def test_a_silent_broker_does_not_hide_the_registry(zookeeper: ZooKeeper, tmp_path: Path) -> None:
+    registry = f"127.0.0.1:{free_port()}"
+    settings = {"default.replication.factor": "1"}
+    with with_closed_address(zookeeper, tmp_path, settings, registry) as (cluster, port):
+        wait_for("the registry", lambda: kavka(cluster[1], "schemas list").returncode == 0)
+        with socket.create_server(("127.0.0.1", port)):
+            done = kavka(cluster[1], "schemas list")
+        assert done.returncode == 0, done.stderr
