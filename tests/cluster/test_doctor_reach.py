@@ -130,8 +130,9 @@ def test_without_evidence_no_restart_is_advised(zookeeper: ZooKeeper, tmp_path: 
 @pytest.mark.long
 def test_a_silent_broker_does_not_hide_the_registry(zookeeper: ZooKeeper, tmp_path: Path) -> None:
     registry = f"127.0.0.1:{free_port()}"
-    settings = {"default.replication.factor": "1"}
-    with with_closed_address(zookeeper, tmp_path, settings, registry) as (cluster, port):
+    with with_closed_address(zookeeper, tmp_path, registry=registry) as (cluster, port):
+        line = "topics create _schemas --replica-assignment 1 --config cleanup.policy=compact"
+        assert kavka(cluster[1], line).returncode == 0
         wait_for("the registry", lambda: kavka(cluster[1], "schemas list").returncode == 0)
         with socket.create_server(("127.0.0.1", port)):
             done = kavka(cluster[1], "schemas list")
