@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.cluster.inter_broker_client import InterBrokerClient
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replicas.replica_manager import ReplicaManager
 
-_LATEST: Final = -1
 _LIST_OFFSETS_VERSION: Final = 5
 _TIMEOUT_SECONDS: Final = 5.0  # so that one unresponsive leader does not fail the whole request
 
@@ -57,7 +57,7 @@ class EndOffsetReader:
                 results[partition] = self._local(partition)
             elif state is not None and self._metadata.is_alive(state.leader):
                 remote.setdefault(state.leader, {}).setdefault(partition.topic, []).append(
-                    ListOffsetsPartition(partition_index=partition.partition, timestamp=_LATEST)
+                    ListOffsetsPartition(partition_index=partition.partition, timestamp=LATEST)
                 )
         for response in await asyncio.gather(*(self._remote(*each) for each in remote.items())):
             for topic in () if response is None else response.topics:

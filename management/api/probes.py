@@ -14,6 +14,7 @@ from kavka.management.http.routes import Call, get
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -32,7 +33,6 @@ if TYPE_CHECKING:
 
 _TIMEOUT_SECONDS: Final = 5.0  # timeout for the broker's response
 _BATCH_SIZE: Final = 200  # partitions per request, so that a probe does not delay other clients
-_LATEST: Final = -1
 # A topic may be deleted while the probe runs.
 # The machine's other brokers see the inter-broker principal, which need not have access to topics.
 _HEALTHY_CODES: Final = (
@@ -173,7 +173,7 @@ async def _count_unavailable(
     """Return the number of partitions for which ListOffsets fails."""
     topics: dict[str, list[ListOffsetsPartition]] = {}
     for topic, index in partitions:
-        partition_request = ListOffsetsPartition(partition_index=index, timestamp=_LATEST)
+        partition_request = ListOffsetsPartition(partition_index=index, timestamp=LATEST)
         topics.setdefault(topic, []).append(partition_request)
     request = ListOffsetsRequest(
         replica_id=-1,

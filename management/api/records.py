@@ -9,7 +9,6 @@ from typing import Annotated, Final, Literal
 import msgspec
 from starlette.responses import Response
 
-from kavka.client.admin.offsets import LATEST
 from kavka.client.consumer.deserializers import (
     Decoded,
     RecordDecoder,
@@ -42,6 +41,7 @@ from kavka.management.http.streams import GuardedStream
 from kavka.management.http.time_parameters import TIME_IN_MS
 from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k02_list_offsets import LATEST
 from kavka.protocol.records.record import INT64_MAX
 from kavka.runtime.texts import plain, tr
 from kavka.wire_client import BrokerUnavailable

@@ -7,12 +7,13 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.groups import PartitionLag
-from kavka.client.admin.offsets import EARLIEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.consumer.batches import Batch
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST
 from kavka.protocol.topics import TopicPartition
 from kavka.wire_client import BrokerUnavailable
 

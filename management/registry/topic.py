@@ -20,7 +20,7 @@ import msgspec
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.groups import list_groups
-from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.admin.topics import NewTopic, Topic, create_topics, describe_topics
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
 from kavka.client.consumer.fetcher import fetch
@@ -31,6 +31,7 @@ from kavka.management.registry.records import Record
 from kavka.management.registry.state import State
 from kavka.management.registry.store import OutcomeUnknown, TemporaryFailure
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k30012_append_schemas import (
     TOPIC,
     TOPIC_CONFIGS,

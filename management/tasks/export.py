@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 
-from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.consumer.batches import Fetched, read_batches
 from kavka.client.consumer.deserializers import decoder_for
 from kavka.client.consumer.fetcher import fetch, whole_batches
@@ -25,6 +25,7 @@ from kavka.config.limits import EXPORTS_BYTES_MAX
 from kavka.management.tasks import formats
 from kavka.management.tasks.job import TaskFailure
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN
 from kavka.protocol.topics import TopicPartition

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from starlette.responses import Response
 
 from kavka.client.admin.groups import list_groups
-from kavka.client.admin.offsets import EARLIEST, LATEST, Offset, list_offsets
+from kavka.client.admin.offsets import Offset, list_offsets
 from kavka.client.admin.topics import Partition, Topic, describe_topics
 from kavka.client.errors import unwrap
 from kavka.management.api.models import Results
@@ -37,6 +37,7 @@ from kavka.management.web.messages import parse_time
 from kavka.management.web.page import form_error, page, redirect
 from kavka.management.web.remarks import uneven_leaders
 from kavka.management.web.settings import CLEANUP_POLICIES
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 

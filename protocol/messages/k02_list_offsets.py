@@ -14,7 +14,17 @@ Versions:
 * v11: Can look up the earliest offset not yet uploaded to tiered storage (KIP-1023).
 """
 
+from typing import Final
+
 from kavka.protocol.schema import Message, Struct, array, int8, int16, int32, int64, string
+
+# The special values of a request's timestamp.
+LATEST: Final = -1  # the end offset; for a client, the high watermark or the last stable offset
+EARLIEST: Final = -2
+MAX_TIMESTAMP: Final = -3  # the record with the largest timestamp
+EARLIEST_LOCAL: Final = -4
+LATEST_TIERED: Final = -5
+EARLIEST_PENDING_UPLOAD: Final = -6
 
 
 class ListOffsetsPartition(Struct):

@@ -34,8 +34,6 @@ FETCH_VERSION: Final = 11
 EPOCHS_VERSION: Final = 3
 OFFSETS_VERSION: Final = 5
 
-LATEST: Final = -1
-EARLIEST: Final = -2
 
 EpochResults = dict[TopicPartition, EpochEndOffset]
 OffsetResults = dict[TopicPartition, ListOffsetsPartitionResponse]

@@ -18,15 +18,14 @@ from typing import Final, NamedTuple, Protocol
 
 from kavka.config.limits import IN_FLIGHT_REQUESTS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k23_offset_for_leader_epoch import EpochEndOffset as EpochResult
 from kavka.protocol.schema import Message
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.leader_queries import (
-    EARLIEST,
     EPOCHS_VERSION,
     FETCH_VERSION,
-    LATEST,
     OFFSETS_VERSION,
     OffsetResults,
     batch_request,

@@ -10,12 +10,14 @@ from typing import Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    EARLIEST,
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from kavka.replication.fetching.leader_queries import EARLIEST, LATEST, OFFSETS_VERSION
+from kavka.replication.fetching.leader_queries import OFFSETS_VERSION
 from kavka.replication.partitions.partition import DEBUGGING_REPLICA_ID, Partition
 from kavka.replication.repair.peer_reader import ConnectToBroker, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger

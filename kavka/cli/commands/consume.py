@@ -402,7 +402,7 @@ def _with_selection(settings: Mapping[str, str], selection: _Selection) -> dict[
 
 def _start(text: str) -> int:
     """Parse ``--offset`` into an offset, EARLIEST or LATEST. Raises UsageError."""
-    from kavka.client.admin.offsets import EARLIEST, LATEST
+    from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 
     if text.lower() in ("earliest", "latest"):
         return EARLIEST if text.lower() == "earliest" else LATEST

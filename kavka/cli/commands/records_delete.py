@@ -120,8 +120,9 @@ async def _require_in_range(cluster: "ClusterClient", before: "dict[TopicPartiti
     Brokers validate each partition separately, so a request with one invalid offset would still
     delete records from the other partitions.
     """
-    from kavka.client.admin.offsets import LATEST, end_offsets
+    from kavka.client.admin.offsets import end_offsets
     from kavka.client.errors import unwrap
+    from kavka.protocol.messages.k02_list_offsets import LATEST
 
     ends = await end_offsets(cluster, before)
     for tp, offset in before.items():

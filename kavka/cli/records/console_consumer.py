@@ -13,7 +13,7 @@ from kavka.cli.script_mode import is_script
 from kavka.cli.signals import run_until_stopped, stop_event
 from kavka.client.admin.groups import committed_offsets
 from kavka.client.admin.offset_resets import partitions_of
-from kavka.client.admin.offsets import LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched
 from kavka.client.consumer.group import GroupReader
@@ -21,6 +21,7 @@ from kavka.client.consumer.subscription import Subscription
 from kavka.client.consumer.tail import TailReader, take_records
 from kavka.client.errors import unwrap
 from kavka.client.properties import ConsumerProperties
+from kavka.protocol.messages.k02_list_offsets import LATEST
 from kavka.protocol.topics import TopicPartition
 
 T = TypeVar("T")

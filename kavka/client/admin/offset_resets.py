@@ -16,13 +16,14 @@ from kavka.client.admin.groups import (
     describe_groups,
     is_share_group,
 )
-from kavka.client.admin.offsets import EARLIEST, LATEST, Offset, list_offsets
+from kavka.client.admin.offsets import Offset, list_offsets
 from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, error_or_none, unwrap
 from kavka.client.routing import GROUP, send_to_coordinators
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k08_offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,

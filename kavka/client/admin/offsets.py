@@ -10,6 +10,10 @@ from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.routing import DEFAULT_RETRIES, RetryPolicy, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    EARLIEST_LOCAL,
+    LATEST,
+    LATEST_TIERED,
+    MAX_TIMESTAMP,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,
@@ -23,12 +27,6 @@ from kavka.protocol.messages.k21_delete_records import (
 )
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
-
-LATEST: Final = -1  # the high watermark
-EARLIEST: Final = -2
-MAX_TIMESTAMP: Final = -3  # the record with the largest timestamp
-EARLIEST_LOCAL: Final = -4
-LATEST_TIERED: Final = -5
 
 # Minimum ListOffsets version for each special timestamp.
 _SINCE: Final = {MAX_TIMESTAMP: 7, EARLIEST_LOCAL: 8, LATEST_TIERED: 9}

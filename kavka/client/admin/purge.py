@@ -4,13 +4,7 @@ from collections.abc import Iterable, Mapping
 from typing import Final
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
-from kavka.client.admin.offsets import (
-    EARLIEST,
-    LATEST,
-    Offset,
-    delete_records,
-    list_offsets,
-)
+from kavka.client.admin.offsets import Offset, delete_records, list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_for_code, unwrap
@@ -18,6 +12,8 @@ from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.routing import send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    EARLIEST,
+    LATEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,

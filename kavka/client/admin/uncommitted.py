@@ -5,9 +5,10 @@ The total is then a lower bound. An empty partition has no lag either way.
 """
 
 from kavka.client.admin.groups import GroupLag
-from kavka.client.admin.offsets import EARLIEST, Offset, end_offsets, list_offsets
+from kavka.client.admin.offsets import Offset, end_offsets, list_offsets
 from kavka.client.admin.topics import Topic, describe_topics
 from kavka.client.connection import ClusterClient
+from kavka.protocol.messages.k02_list_offsets import EARLIEST
 from kavka.protocol.topics import TopicPartition
 
 

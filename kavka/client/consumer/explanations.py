@@ -10,10 +10,11 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from kavka.client.admin.offsets import LATEST, Offset, end_offsets, list_offsets
+from kavka.client.admin.offsets import Offset, end_offsets, list_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.filters import Filter
 from kavka.client.errors import unwrap
+from kavka.protocol.messages.k02_list_offsets import LATEST
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 

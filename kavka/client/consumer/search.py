@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched, count_records, read_batches
@@ -45,6 +45,7 @@ from kavka.client.consumer.scan import BackwardScan, ForwardScan, Scan
 from kavka.client.errors import unwrap
 from kavka.client.pipelining import LARGE_RESPONSES_MAX, pipelined
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Batch, Fetched, read_batches
 from kavka.client.consumer.fetcher import (
@@ -31,6 +31,7 @@ from kavka.client.routing import NO_RETRIES
 from kavka.client.transient import is_transient, suppress_transient
 from kavka.config.group import duration_ms
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.records.batch import crc_ok, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr

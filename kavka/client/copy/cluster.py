@@ -16,7 +16,7 @@ from kavka.client.admin.configs import (
     configured_groups,
     describe_configs,
 )
-from kavka.client.admin.offsets import EARLIEST, LATEST, list_offsets
+from kavka.client.admin.offsets import list_offsets
 from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
 from kavka.client.admin.users import describe_users
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient, ResponseLost
@@ -40,6 +40,7 @@ from kavka.client.copy.topic_changes import TopicChanges
 from kavka.client.errors import raise_on_error, unwrap
 from kavka.client.routing import PRODUCE_RETRIES, send_to_coordinators, send_to_leaders
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k08_offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,

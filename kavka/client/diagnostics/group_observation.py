@@ -13,7 +13,7 @@ from kavka.client.admin.groups import (
     PartitionLag,
     lag,
 )
-from kavka.client.admin.offsets import EARLIEST, LATEST, Offset, list_offsets
+from kavka.client.admin.offsets import Offset, list_offsets
 from kavka.client.admin.quotas import describe_quotas
 from kavka.client.admin.statistics import read_report
 from kavka.client.admin.topics import Topic, describe_topics
@@ -21,6 +21,7 @@ from kavka.client.admin.uncommitted import uncommitted_partitions
 from kavka.client.diagnostics.health_checks import Reports
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k30004_describe_rebalances import (
     AwaitedMember,
     DescribeRebalancesRequest,

@@ -8,10 +8,10 @@ import asyncio
 from typing import Final, NamedTuple
 
 from kavka.client.admin.metadata_views import Views, controller_view
-from kavka.client.admin.offsets import EARLIEST
 from kavka.client.connection import ClusterClient
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import (
+    EARLIEST,
     ListOffsetsPartition,
     ListOffsetsRequest,
     ListOffsetsResponse,

@@ -5,6 +5,7 @@ from confluent_kafka import Consumer
 from kavka.client.admin import brokers, configs, groups, offsets, topics
 from kavka.client.connection import ClusterClient
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.topics import TopicPartition
 from tests.support.admin import code, produce_numbers, run_admin
 from tests.support.broker_process import BrokerProcess, wait_for
@@ -127,7 +128,7 @@ def test_list_offsets_reflects_deleted_records(broker: BrokerProcess, topic: str
         begun = await offsets.delete_records(cluster, {tp: 4, TopicPartition(topic, 7): 1})
         assert begun[tp] == 4
         assert code(begun[TopicPartition(topic, 7)]) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        for requested, expected in ((offsets.EARLIEST, 4), (offsets.LATEST, 10), (0, 4)):
+        for requested, expected in ((EARLIEST, 4), (LATEST, 10), (0, 4)):
             found = (await offsets.list_offsets(cluster, {tp: requested}))[tp]
             assert isinstance(found, offsets.Offset) and found.offset == expected
 
