@@ -8,7 +8,7 @@ import kafka
 import pytest
 
 from tests.rehearsal.open_clients import losses
-from tests.rehearsal.open_clients.driver import DROPPED_REQUEST
+from tests.rehearsal.open_clients.driver import AIOKAFKA_SESSION_ENV, DROPPED_REQUEST
 from tests.rehearsal.rehearsal import Plan, rehearse
 from tests.rehearsal.steps import STEPS
 from tests.support import cli
@@ -85,7 +85,10 @@ def matching(pattern: str, findings: set[str]) -> set[str]:
 @pytest.mark.long
 @pytest.mark.java
 @pytest.mark.parametrize("case", UNPREVENTABLE)
-def test_a_loss_harms_open_clients_only_as_on_kafka(case, tmp_path: Path) -> None:
+def test_a_loss_harms_open_clients_only_as_on_kafka(case, tmp_path: Path, monkeypatch) -> None:
+    if case is losses.recreation:
+        # After an expired session, a race decides whether aiokafka keeps its position.
+        monkeypatch.setenv(AIOKAFKA_SESSION_ENV, "300000")
     patterns = UNPREVENTABLE[case]
     on_kavka = losses.findings_of(case, tmp_path / "kavka", is_kafka=False)
     assert on_kavka == matching("|".join(patterns), on_kavka)

@@ -22,6 +22,7 @@ import kafka
 TOPIC = "events"
 _TIMEOUT = 31  # seconds; just above the libraries' request timeouts
 _MECHANISM = "SCRAM-SHA-512"
+AIOKAFKA_SESSION_ENV = "OPEN_CLIENTS_AIOKAFKA_SESSION_MS"
 DROPPED_REQUEST = "trying to find a node to send a transactional request"
 """kafka-python's only sign that it has dropped a request, for which the application may wait."""
 
@@ -189,6 +190,8 @@ class Aiokafka(Client):
             case "admin":
                 self.client = aiokafka.admin.AIOKafkaAdminClient(**keywords)
             case "classic":
+                if session_ms := os.environ.get(AIOKAFKA_SESSION_ENV):
+                    keywords["session_timeout_ms"] = int(session_ms)
                 self.client = aiokafka.AIOKafkaConsumer(TOPIC, **keywords)
             case _:
                 self.client = aiokafka.AIOKafkaProducer(**keywords)
