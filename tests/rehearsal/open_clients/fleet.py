@@ -50,8 +50,8 @@ class Fleet:
     """Every kind of client that each library has.
 
     ``connection`` returns the driver's arguments for a new client. ``report`` gets each finding,
-    as the client's name, one of ``fails``, ``hangs``, ``skips``, ``loses`` and ``duplicates``, and
-    details.
+    as the client's name, one of ``fails``, ``hangs``, ``stays broken``, ``skips``, ``loses`` and
+    ``duplicates``, and details.
     """
 
     def __init__(
@@ -130,8 +130,9 @@ class Fleet:
         self._stop(broken)
         for each in broken:
             each.launch(self._connection())
-        is_repaired = _comes_true(lambda: not behind(), _START_SECONDS)
-        assert is_repaired, f"a restart does not help {[(c.name, c.errors[-1:]) for c in behind()]}"
+        _comes_true(lambda: not behind(), _START_SECONDS)
+        for each in behind():
+            self._report(f"{each.name} stays broken: after a restart, errors {each.errors[-1:]}")
 
     def pause(self) -> None:
         for each in self.producers:
