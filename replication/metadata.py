@@ -100,7 +100,7 @@ class MetadataCache:
         self.dropped_topics = 0  # how often a topic has left the cache
         self._names: dict[bytes, str] = {}
         self._retired_ids: set[bytes] = set()  # see retire_ids
-        self._deleted_ids: OrderedDict[bytes, None] = OrderedDict()  # see is_deleted
+        self._deleted_ids: OrderedDict[bytes, str | None] = OrderedDict()  # with former names
         self._changed = Signal()
         self._deletion_watchers: list[Callable[[Sequence[TopicPartition]], None]] = []
         self._topic_watchers: list[Callable[[str, bytes], None]] = []
@@ -123,10 +123,14 @@ class MetadataCache:
         """
         return topic_id in self._deleted_ids and topic_id not in self._names
 
+    def former_name(self, topic_id: bytes) -> str | None:
+        """Return the name of a deleted topic, if this broker has known the topic."""
+        return self._deleted_ids[topic_id] if self.is_deleted(topic_id) else None
+
     def _note_deleted(self, topic_id: bytes) -> None:
         if topic_id == ZERO_UUID:
             return
-        self._deleted_ids[topic_id] = None
+        self._deleted_ids[topic_id] = self._names.get(topic_id, self._deleted_ids.get(topic_id))
         self._deleted_ids.move_to_end(topic_id)
         # The controller's list is unordered and can exceed its limit a little. All of it must fit.
         if len(self._deleted_ids) > 2 * limits.DELETED_TOPIC_IDS_KEPT:

@@ -13,7 +13,6 @@ from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.offsets.committed import LOG_END, CommittedOffset
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 
@@ -83,12 +82,13 @@ class OffsetManager:
             return
         results: PartitionErrors = {}
         accepted: list[tuple[TopicPartition, CommittedOffset]] = []
-        of_predecessors = self._meant_for_deleted_topics(group, commit)
+        of_predecessors = self._meant_for_predecessors(group, commit)
         for partition, value in commit.offsets:
             if self._is_oversized(value):
                 results[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE
             elif partition in of_predecessors:
-                results[partition] = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                # As if it had come just before the deletion. Java would retry an error forever.
+                results[partition] = ErrorCode.NONE
             else:
                 accepted.append((partition, value))
         if accepted:
@@ -97,26 +97,27 @@ class OffsetManager:
             done(results)
         self._registry.discard_if_unused(group)
 
-    def _meant_for_deleted_topics(
-        self, group: AnyGroup, commit: CommitParams
-    ) -> set[TopicPartition]:
-        """Return the partitions that the member holds only in a deleted topic.
+    def _meant_for_predecessors(self, group: AnyGroup, commit: CommitParams) -> set[TopicPartition]:
+        """Return the partitions whose offsets are positions in a deleted topic of the same name.
 
-        A member that revokes them commits by name. A recreated topic would inherit that offset,
-        and librdkafka would continue from it without checking its leader epoch.
+        A member that still holds such a partition commits it by name. The new topic would inherit
+        the offset, and the member would skip that many records.
         """
         if not isinstance(group, ConsumerGroup) or commit.member_id not in group.data.members:
             return set()
         held = group.data.members[commit.member_id].assignment_epochs
-        not_held = []
-        for partition, _ in commit.offsets:
-            topic_id = self._topics.id_of(partition.topic)
-            if topic_id != ZERO_UUID and (topic_id, partition.partition) not in held:
-                not_held.append(partition)
-        if not not_held:
-            return set()
-        deleted = {each.partition for each in held if self._topics.is_deleted(each.topic_id)}
-        return {each for each in not_held if each.partition in deleted}
+        doubtful = set()
+        for partition, value in commit.offsets:
+            if (self._topics.id_of(partition.topic), partition.partition) in held:
+                continue
+            # A recreated topic starts above its predecessor's epochs, so never at 0.
+            has_read_new_topic = 0 < value.leader_epoch == self._topics.leader_epoch(*partition)
+            if not has_read_new_topic:
+                doubtful.add(partition)
+        if not doubtful:
+            return doubtful
+        deleted = {(self._topics.former_name(each.topic_id), each.partition) for each in held}
+        return {each for each in doubtful if each in deleted}
 
     def _is_oversized(self, value: CommittedOffset) -> bool:
         longest = self._settings.max_offset_metadata_size

@@ -100,7 +100,11 @@ def test_an_untrusted_producer_id_hides_no_other_in_its_log(broker):
 
 
 def test_a_recreated_topic_does_not_inherit_a_members_position(broker):
-    assert commit_after_recreation(broker, "consumer") == {"kept": 1}
+    assert commit_after_recreation(broker, "consumer") == {"kept": 1, "other": 1}
+
+
+def test_a_member_that_has_read_the_recreated_topic_may_commit(broker):
+    assert "recreated" in commit_after_recreation(broker, "consumer", leader_epoch=1)
 
 
 def test_a_test_broker_counts_producer_ids_from_zero():

@@ -30,6 +30,12 @@ class TopicSource(Protocol):
     def is_deleted(self, topic_id: bytes) -> bool:
         """Return whether the topic with this id is known to have been deleted."""
 
+    def former_name(self, topic_id: bytes) -> str | None:
+        """Return the name of the deleted topic with this id, if it is known."""
+
+    def leader_epoch(self, name: str, index: int) -> int | None:
+        """Return a partition's leader epoch, or None if there is no such partition."""
+
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches. Raises INVALID_REGULAR_EXPRESSION."""
 
@@ -50,6 +56,12 @@ class NoTopics:
 
     def is_deleted(self, topic_id: bytes) -> bool:
         return False
+
+    def former_name(self, topic_id: bytes) -> str | None:
+        return None
+
+    def leader_epoch(self, name: str, index: int) -> int | None:
+        return None
 
     def matching(self, regex: str) -> frozenset[str]:
         return frozenset()
@@ -89,6 +101,13 @@ class MetadataTopics:
 
     def is_deleted(self, topic_id: bytes) -> bool:
         return self._metadata.is_deleted(topic_id)
+
+    def former_name(self, topic_id: bytes) -> str | None:
+        return self._metadata.former_name(topic_id)
+
+    def leader_epoch(self, name: str, index: int) -> int | None:
+        state = self._metadata.partition(name, index)
+        return None if state is None else state.leader_epoch
 
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches ``regex``, which has RE2 syntax as in Kafka.
