@@ -115,7 +115,10 @@ class ConnectionOptions(NamedTuple):
             return None
         if not self.selected:
             named = with_default_port(os.environ.get(BOOTSTRAP_SERVER_ENV, ""))
-            return named or values.get(BROKER_LIST)
+            listed = values.get(BROKER_LIST)
+            if named and listed and are_disjoint(named, listed):
+                warn_of_ignored(BROKER_LIST, f"{named}, which {BOOTSTRAP_SERVER_ENV} names")
+            return named or listed
         if not values.get(BROKER_LIST):
             raise click.UsageError(
                 f"The client properties override {CONTEXT_ENV}, but name no brokers. Set "

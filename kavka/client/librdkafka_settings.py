@@ -9,9 +9,14 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
+from kavka.client.client_file import BROKER_LIST
 from kavka.client.settings import ADDITIONAL_AUTHORITIES, has_trust_store
 from kavka.config import jaas
+from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_bytes, read_text
+
+TRANSLATED_LOGIN: Final = "sasl.login.is.translated"
+"""The private property that is set if the login comes from ``sasl.username``."""
 
 _LOGIN: Final = "sasl.jaas.config"
 _TRUSTED: Final = "ssl.truststore.certificates"
@@ -40,37 +45,76 @@ class _Unusable(Exception):
 
 def as_java(values: Mapping[str, str], warn: _Warn) -> dict[str, str]:
     """Return client properties with Java's equivalent of each of librdkafka's. *Blocks*."""
-    of_registry = {
-        name.removeprefix(_REGISTRY): value
-        for name, value in values.items()
-        if name.startswith(_REGISTRY)
-    }
-    for_brokers = _equivalents(values, lambda text: warn(f"ignoring {text}"))
-    for_registry = _equivalents(of_registry, lambda text: warn(f"ignoring {_REGISTRY}{text}"))
-    return {
-        **values,
-        **for_brokers,
-        **{_REGISTRY + name: value for name, value in for_registry.items()},
-    }
+    added = _login(values)
+    is_only_librdkafkas = bool(added) or _skips_name_check_with_own_ca(values)
+    if added and values.get(BROKER_LIST) and not values.get("bootstrap.servers"):
+        added["bootstrap.servers"] = values[BROKER_LIST]  # the login is for these brokers alone
+    for prefix in ("", _REGISTRY):
+        added |= _tls(values, prefix, is_only_librdkafkas, warn)
+    return {**values, **added}
 
 
-def _equivalents(values: Mapping[str, str], ignore: _Warn) -> dict[str, str]:
+def _skips_name_check_with_own_ca(values: Mapping[str, str]) -> bool:
+    has_javas_settings = has_trust_store(values) or bool(values.get(_LOGIN))
+    has_ca = bool(_first_set(values, "ssl.ca.pem", "ssl.ca.location"))
+    return _skips_name_check(values) and has_ca and not has_javas_settings
+
+
+def _skips_name_check(values: Mapping[str, str]) -> bool:
+    return values.get(_NAME_CHECK, "").lower() == "none"
+
+
+def _tls(
+    properties: Mapping[str, str], prefix: str, is_only_librdkafkas: bool, warn: _Warn
+) -> dict[str, str]:
+    """Translate the TLS settings whose names start with ``prefix``.
+
+    A file that Java's client can use too must go on trusting the system's CAs, and therefore
+    checking names: public CAs certify some name for anyone.
+    """
+    values = {
+        name.removeprefix(prefix): value
+        for name, value in properties.items()
+        if name.startswith(prefix)
+    }
+
+    def ignore(text: str) -> None:
+        warn(f"ignoring {prefix}{text}")
+
     for name in filter(values.get, _UNSUPPORTED):
         ignore(f"{name}, which is not supported")
     if values.get(_VERIFICATION, "").lower() in _FALSE:
         ignore(f"{_VERIFICATION}: certificates are always verified. Set ssl.ca.location")
-    added = _login(values)
+    added = _cipher_suites(values, ignore)
     for translate in (_trust, _client_certificate):
         try:
             added |= translate(values)
         except _Unusable as error:
             ignore(str(error))
-    if ":" in values.get("ssl.cipher.suites", ""):
-        added["ssl.cipher.suites"] = values["ssl.cipher.suites"].replace(":", ",")
-    if added.keys() == {_TRUSTED}:
-        # Java's client can use this file too, and verifies the server with the system's CAs.
-        return {ADDITIONAL_AUTHORITIES: added[_TRUSTED]}
-    return added
+    if _TRUSTED in added and not is_only_librdkafkas:
+        added[ADDITIONAL_AUTHORITIES] = added.pop(_TRUSTED)
+    if _skips_name_check(values):
+        if _TRUSTED in added:
+            added[_NAME_CHECK] = ""
+        else:
+            ignore(f"{_NAME_CHECK}=none, which needs librdkafka's settings with a private CA")
+    return {prefix + name: value for name, value in added.items()}
+
+
+def _cipher_suites(values: Mapping[str, str], ignore: _Warn) -> dict[str, str]:
+    """Translate a list in OpenSSL's syntax, whose patterns and operators are not supported."""
+    name = "ssl.cipher.suites"
+    if ":" not in values.get(name, ""):
+        return {}
+    from kavka.security.tls.suites import openssl_names
+
+    suites = values[name].split(":")
+    try:
+        openssl_names(suites)
+    except ConfigError:
+        ignore(f"{name}, which can only list safe suites by name")
+        suites = []
+    return {name: ",".join(suites)}
 
 
 def _login(values: Mapping[str, str]) -> dict[str, str]:
@@ -86,18 +130,13 @@ def _login(values: Mapping[str, str]) -> dict[str, str]:
         options = {"username": user, "password": password}
         entry = jaas.JaasEntry(jaas.LOGIN_MODULES[mechanism], "required", options)
         added[_LOGIN] = jaas.render(entry)
+        added[TRANSLATED_LOGIN] = "true"
     return added
 
 
 def _trust(values: Mapping[str, str]) -> dict[str, str]:
-    """Translate the CAs, and the name check, which must stay on if the CAs are unusable."""
-    added = {}
-    if not has_trust_store(values) and (authorities := _authorities(values)):
-        added[_TRUSTED] = authorities
-    is_for_java = has_trust_store(values) or bool(values.get(_LOGIN))
-    if values.get(_NAME_CHECK, "").lower() == "none" and not is_for_java:
-        added[_NAME_CHECK] = ""
-    return added
+    authorities = "" if has_trust_store(values) else _authorities(values)
+    return {_TRUSTED: authorities} if authorities else {}
 
 
 def _authorities(values: Mapping[str, str]) -> str:

@@ -147,9 +147,10 @@ def parse_settings(values: Mapping[str, str], servers: str | None = None) -> Cli
 def _login(mechanism: str, values: Mapping[str, str]) -> jaas.JaasEntry:
     known = ("PLAIN", *MECHANISMS, _BEARER)
     if mechanism not in known:
+        origin = "" if "sasl.mechanism" in values else " (the default, since it is not set)"
         raise ConfigError(
             "sasl.mechanism",
-            f"Invalid sasl.mechanism={mechanism}. Expected one of {', '.join(known)}",
+            f"Invalid sasl.mechanism={mechanism}{origin}. Expected one of {', '.join(known)}",
         )
     text = values.get("sasl.jaas.config")
     if not text and mechanism == _BEARER:  # a token file needs no JAAS options

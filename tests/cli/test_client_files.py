@@ -275,6 +275,7 @@ def test_javas_settings_win(write):
     [
         "enable.ssl.certificate.verification=false",
         "ssl.crl.location=revoked.pem",
+        "ssl.cipher.suites=HIGH:!aNULL",
         "ssl.ca.location=gone.pem",
         "ssl.ca.location=service.key",
         "ssl.certificate.location=service.cert",
@@ -293,6 +294,7 @@ def test_an_unresolved_reference_is_named(write):
 def test_librdkafkas_ca_is_exclusive_unless_java_can_use_the_file(write, public):
     other_ca = f"ssl.ca.location={public.path('ca.crt')}"
     assert_works(consume(write("confluent-java", other_ca)))
+    assert_works(consume(write("aiven-certificate", other_ca)))
     assert "certificate verify failed" in consume(write("confluent", other_ca)).stderr
 
 
@@ -304,11 +306,17 @@ def test_the_name_check_is_off_only_with_the_files_own_ca(write):
     assert not is_checked("aiven-scram")
     assert is_checked("aiven-scram", "ssl.ca.location=gone.pem")
     assert is_checked("strimzi-java")
+    assert is_checked("javas-login")
+    assert is_checked("security.protocol=SSL")
+    assert not is_checked("aiven-certificate")
 
 
 def test_the_variable_wins_over_a_broker_list(broker, write, monkeypatch):
     monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
-    assert_works(consume(write("metadata.broker.list=127.0.0.1:1"), option="--command-config"))
+    file = write("metadata.broker.list=127.0.0.1:1")
+    assert_works(consume(file, option="--command-config"), "ignores metadata.broker.list")
+    file = write("aiven-scram")  # its login must not go to the variable's broker
+    assert_works(consume(file, option="--command-config"), "ignores KAVKA_BOOTSTRAP_SERVER")
 
 
 # -- stores ---------------------------------------------------------------------------------
@@ -376,6 +384,19 @@ def test_a_public_registry_gets_the_sasl_login_only_on_request(logins, certs, pu
 
 def test_a_registrys_own_trust_store_is_exclusive(logins, public):
     assert not logins(public, "strimzi-java", "schema.registry.ssl.truststore.location=ca.crt")
+
+
+def test_librdkafkas_login_needs_the_files_own_ca(logins, public):
+    assert logins(public, "aiven-scram", "ssl.ca.location=gone.pem") == {None}
+    assert logins(public, "aiven-scram", "ssl.ca.location=") == {None}
+    assert not logins(public, "aiven-scram", "schema.registry.ssl.ca.location=ca.crt")
+
+
+def test_a_public_registrys_name_is_always_checked(write):
+    name = "schema.registry.ssl.endpoint.identification.algorithm"
+    for each in ("strimzi-java", "aiven-scram"):
+        file = write(each, f"{name}=none")
+        assert ConnectionOptions(None, str(file), {}).settings().values[name]
 
 
 def test_a_registry_needs_a_known_ca(logins, tmp_path):

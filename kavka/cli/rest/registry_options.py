@@ -128,6 +128,7 @@ def _named_in_context(settings: "ClientSettings", values: Mapping[str, str]) -> 
     A registry that the brokers' trust store does not verify is treated as without a context.
     """
     from kavka.cli.rest.registry_discovery import is_verified
+    from kavka.client.librdkafka_settings import TRANSLATED_LOGIN
     from kavka.client.registry.transport import URL, HttpTransport, tls_properties
     from kavka.client.settings import has_trust_store
 
@@ -137,7 +138,9 @@ def _named_in_context(settings: "ClientSettings", values: Mapping[str, str]) -> 
             if_untrusted = _with_login(values, settings, may_inherit=False)
         values = _with_broker_tls(values)
     tls = tls_properties(values)
-    is_known_to_context = values[URL] == settings.values.get(URL) or has_trust_store(tls)
+    # librdkafka's users expect a registry to get only its own credentials.
+    is_in_javas_file = values[URL] == settings.values.get(URL) and TRANSLATED_LOGIN not in values
+    is_known_to_context = is_in_javas_file or has_trust_store(tls)
     is_secure = all(is_verified(each.strip(), tls) for each in values[URL].split(","))
     values = _with_login(values, settings, may_inherit=is_known_to_context and is_secure)
     return HttpTransport(values, if_untrusted)
