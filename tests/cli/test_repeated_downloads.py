@@ -1,10 +1,12 @@
 """Commands that read a whole topic download each record about once."""
 
+from contextlib import closing
 from functools import partial
 
 import pytest
 
 from kavka.client.consumer import search
+from kavka.client.consumer.tail import Subscription, TailReader
 from kavka.client.producer import Producer, ProducerRecord
 from kavka.protocol.topics import TopicPartition
 from tests.support.admin import run_admin
@@ -53,3 +55,18 @@ def test_large_batches_are_consumed_and_copied_once(broker, topic, tmp_path):
         done = run("copy", "--from", broker.bootstrap, "--to", str(tmp_path / "b"), "-t", topic)
     assert done.returncode == 0, done.stderr
     assert size < traffic.bytes_received < 1.15 * size, traffic
+
+
+def test_a_reader_at_the_end_leaves_room_for_larger_batches(broker, topic):
+    fill(broker, topic, 3, 0, 0)
+    tps = [TopicPartition(topic, each) for each in range(3)]
+
+    async def check(cluster):
+        producer = Producer(cluster)
+        reader = TailReader(cluster, Subscription(topic), reset="earliest", partition_bytes=100_000)
+        with closing(reader):
+            for records in (6, 9):
+                await producer.write(dict.fromkeys(tps, [RECORD] * records))
+                assert set(await reader.poll()) == set(tps)
+
+    run_admin(broker, check)

@@ -326,7 +326,10 @@ class TailReader:
             self.positions[tp], self._states[tp].error = result.next_offset, None
             if result.batches:
                 self._states[tp].last_epoch = _epoch(result.batches[-1])
-                self._states[tp].next_batch_bytes = result.next_batch_bytes
+                # A batch that is yet to be written may have any size.
+                end = result.stable_end if self._committed else result.end
+                has_backlog = result.next_offset < end
+                self._states[tp].next_batch_bytes = result.next_batch_bytes if has_backlog else 0
         records = {tp: each for tp, each in fetched.items() if each.batches}
         self._idle = not records
         has_advanced = any(each.next_offset > requested[tp] for tp, each in fetched.items())
