@@ -13,7 +13,7 @@ from collections import deque
 from typing import Final, NamedTuple
 
 from kavka.client.consumer.batches import Batch, Fetched
-from kavka.client.consumer.fetcher import room_for_batch, whole_batches
+from kavka.client.consumer.fetcher import FETCH_BYTES, room_for_batch, whole_batches
 from kavka.client.consumer.found import FoundRecord
 from kavka.protocol.topics import TopicPartition
 
@@ -80,7 +80,8 @@ class Scan(ABC):
 
     def fetch_size(self, limit: int) -> int:
         """Return the size for the next fetch: at most ``limit``, unless one batch is larger."""
-        return max(whole_batches(limit, self._batch_bytes), room_for_batch(self._batch_bytes))
+        one_batch = min(room_for_batch(self._batch_bytes), FETCH_BYTES)  # its length may be corrupt
+        return max(whole_batches(limit, self._batch_bytes), one_batch)
 
     def rewind(self) -> None:
         """Return the offsets from :attr:`next` on to ``batches``, for the next page to decode."""
@@ -167,7 +168,7 @@ class BackwardScan(Scan):
 
     def fetch_size(self, limit: int) -> int:
         size = super().fetch_size(limit)
-        if self._average is None:
+        if self._average is None or not self.can_fetch:
             return size
         # A broker reads on beyond the window, into the batches that the scan already has.
         count = math.ceil((self.high - self.position) / self._average.offsets)

@@ -6,7 +6,8 @@ from collections import deque
 import pytest
 
 from kavka.client.consumer.batches import Batch, Fetched
-from kavka.client.consumer.scan import BackwardScan
+from kavka.client.consumer.fetcher import FETCH_BYTES
+from kavka.client.consumer.scan import BackwardScan, ForwardScan
 from kavka.protocol.topics import TopicPartition
 
 
@@ -29,3 +30,19 @@ def test_gaps_take_few_fetches(offsets: list[int]) -> None:
         found += [each.start for each in scan.batches]
         scan.batches.clear()
     assert found == offsets[::-1]
+
+
+def test_the_fetch_size_stays_valid_after_a_corrupt_batch() -> None:
+    """The fetch that runs ahead may start after the scan of a long log was aborted."""
+    end = 10**9
+    scan = BackwardScan(TopicPartition("t", 0), 0, end)
+    batch = Batch(b"", 0, 100_000, 2, start=end - 100, stop=end, base=end - 100, end=end)
+    scan.add(Fetched(b"", deque([batch]), {}, end, end, end), fetch_bytes=200_000)
+    scan.abort()
+    assert 0 < scan.fetch_size(200_000) <= 200_000
+
+
+def test_the_fetch_size_stays_valid_after_a_corrupt_length() -> None:
+    scan = ForwardScan(TopicPartition("t", 0), 0, 10)
+    scan.add(Fetched(b"", deque(), {}, 1, 10, 10, next_batch_bytes=2**31 - 1), fetch_bytes=200_000)
+    assert scan.fetch_size(200_000) <= FETCH_BYTES
