@@ -8,6 +8,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
 from kavka.testing.chaos.batches import headers
+from kavka.testing.chaos.logs import leader_log
 from kavka.testing.chaos.plan import KEEP_GROUP, Event
 from kavka.testing.messages.targets import ClientRequest, Target
 
@@ -282,12 +283,6 @@ class Consequences:
 
     def _find(self, key: tuple[object, ...], client: str, text: str) -> None:
         _put(self._findings, key, Consequence(_KINDS[key[0]], f"{text} (client {client!r})"))
-
-
-def leader_log(broker: "Broker", target: Target) -> "Log | None":
-    """Return a partition's log if the broker is its leader."""
-    replica = broker.replicas.find(target.topic or "", target.partition or 0)
-    return replica.log if replica is not None and replica.is_leader else None
 
 
 def _put(table: dict[K, V], key: K, value: V) -> V:

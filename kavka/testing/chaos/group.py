@@ -28,7 +28,6 @@ class Group:
         self.event: Event | None = None
         self.is_expelled_early = False
         self.guest: guest.Guest | None = None
-        self.cut_off: set[str] = set()  # the members not heard from since they lost the coordinator
         self.paused_until = 0.0
         self.busy_until = 0.0  # by then, the effects of its latest event should show
 

@@ -10,7 +10,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.testing.brokers import operations
-from kavka.testing.chaos.consequences import leader_log
+from kavka.testing.chaos.logs import leader_log
 from kavka.testing.chaos.plan import ChaosPlan, Event
 from kavka.testing.messages.targets import ClientRequest, Target
 
