@@ -90,6 +90,13 @@ class _SweepCommand(click.Command):
     help="Try each event at its first N occasions, instead of only the first.",
 )
 @click.option(
+    "--jobs",
+    type=click.IntRange(min=1),
+    default=1,
+    metavar="N",
+    help="Make N runs at a time. The command must then share no ports or files with itself.",
+)
+@click.option(
     "--clients",
     multiple=True,
     metavar="ID,...",
@@ -112,7 +119,7 @@ class _SweepCommand(click.Command):
     "--timeout",
     type=float,
     metavar="SECONDS",
-    help="Stop a run as a hang after this time. Default: 40 s plus three undisturbed runs.",
+    help="Stop a run as a hang after this time. By default, the limit grows with the suite.",
 )
 @click.option(
     "--env",
@@ -133,7 +140,7 @@ class _SweepCommand(click.Command):
     "--schema-registry", is_flag=True, help="Serve a schema registry at $KAVKA_SCHEMA_REGISTRY_URL."
 )
 @grouped_options(choices=_Choices, conditions=_Conditions)
-def sweep(command: tuple[str, ...], choices: _Choices, conditions: _Conditions) -> int:
+def sweep(command: tuple[str, ...], jobs: int, choices: _Choices, conditions: _Conditions) -> int:
     """Find the events of a healthy Kafka that break your tests.
 
     Runs a test command undisturbed, and then once for each event, such as a rebalance or a lost
@@ -145,6 +152,7 @@ def sweep(command: tuple[str, ...], choices: _Choices, conditions: _Conditions) 
     -- go test ./...  # Sweep a test suite
     --port 9092 -- mvn test  # Sweep tests that have a fixed address
     --events all --depth 2 -- npm test  # Sweep thoroughly
+    --jobs 4 -- go test ./...  # Make four runs at a time
     """
     from kavka.broker.server import StartupError
     from kavka.testing.sweep_command.session import Session, SweepError
@@ -153,18 +161,20 @@ def sweep(command: tuple[str, ...], choices: _Choices, conditions: _Conditions) 
         selection = _selection(choices, conditions)
         rules = _rules(choices, conditions.timeout)
         launcher = _launcher(command, conditions)
+        if jobs > 1 and conditions.port is not None:
+            raise ValueError("--jobs cannot be used with --port, as each run has its own broker")
     except ValueError as error:
         raise click.UsageError(str(error)) from None
 
-    def repeat(run: str) -> str:
-        options = f"--events={run}", *conditions.arguments()
-        return shell_words("kavka", "sweep", *options, "--", *command)
+    def repeat(*options: str) -> str:
+        return shell_words("kavka", "sweep", *options, *conditions.arguments(), "--", *command)
 
     if isinstance(sys.stdout, io.TextIOWrapper):  # its encoding may lack a test runner's symbols
         sys.stdout.reconfigure(errors="backslashreplace")
     try:
         with _interruptible(), _output_folder() as folder:
-            return int(Session(launcher, rules, selection, folder, repeat, click.echo).sweep())
+            session = Session(launcher, rules, selection, folder, repeat, click.echo)
+            return int(session.sweep(jobs))
     except (StartupError, SweepError) as error:
         raise click.ClickException(str(error)) from None
 

@@ -1,15 +1,21 @@
 """The event ``add-partitions``."""
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kavka.testing.chaos.logs import end_offsets, leader_log
 from kavka.testing.chaos.occasions import Occasions
 from kavka.testing.chaos.plan import ChaosPlan, Event
+from kavka.testing.chaos.reach import Miss
 from kavka.testing.messages.targets import ClientRequest, Target
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
+
+_EMPTY_PARTITION: Final = (
+    "The partition that was added to {} got no record. After the first result, write records with "
+    "many different keys, from a new producer or with seed(), and wait for their results"
+)
 
 
 class AddedPartitions:
@@ -50,7 +56,15 @@ class AddedPartitions:
         ends = end_offsets(self._brokers(), {each.topic for each in self._empty})
         self._empty = {each for each in self._empty if not ends.get(each)}
 
-    def empty_topics(self) -> list[str]:
-        """Describe the topics whose new partition has no record."""
+    def misses(self) -> list[Miss]:
+        """Return the topics whose new partition has no record."""
         self.forget_written()
-        return sorted(f"topic {each.topic!r}" for each in self._empty)
+        topics = sorted(f"topic {each.topic!r}" for each in self._empty)
+        advice = _EMPTY_PARTITION.format(" and ".join(topics))
+        return [Miss(Event.ADD_PARTITIONS, each, advice) for each in topics]
+
+    def tried(self) -> list[str]:
+        """Name the topics whose new partition has a record."""
+        self.forget_written()
+        empty = {each.topic for each in self._empty}
+        return [f"topic {each!r}" for each in self._outdated if each not in empty]

@@ -9,7 +9,7 @@ from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
 from kavka.testing.chaos.batches import headers
 from kavka.testing.chaos.logs import leader_log
-from kavka.testing.chaos.plan import KEEP_GROUP, Event
+from kavka.testing.chaos.plan import KEEP_GROUP, OUTAGES, Event
 from kavka.testing.messages.targets import ClientRequest, Target
 
 if TYPE_CHECKING:
@@ -28,7 +28,8 @@ _ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
 _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
 _LATEST: Final = -1  # the timestamp with which ListOffsets asks for the end offset
-_DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, Event.RESTART)
+_EARLIEST: Final = -2
+_DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, *OUTAGES)
 _LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
 
 _NOT_IDEMPOTENT: Final = (
@@ -96,7 +97,18 @@ class _Reader:
         self.start = self.sent_until = offset
         self.group: str | None = None  # set from a rebalance until the client reads again
         self.committed: int | None = None
-        self.latest: int | None = None  # the end offset, if the client has asked for it since
+        self.has_rebalanced = False  # since it last looked up its committed offset
+        self.lookups: dict[int, int] | None = None
+        """The offsets that it has asked for by timestamp, while it looks for a place to resume."""
+
+    def skips_to(self, offset: int) -> bool:
+        """Return whether the first fetch after a rebalance starts beyond unprocessed records."""
+        if self.lookups is None or _LATEST not in self.lookups:
+            return False
+        starts_at_end = self.start < self.lookups[_LATEST] <= offset
+        # A client that asks for both ends wants watermarks, and may know its own position.
+        may_have_reset = _EARLIEST not in self.lookups
+        return starts_at_end and (may_have_reset or offset > self.sent_until)
 
 
 class Consequences:
@@ -163,6 +175,7 @@ class Consequences:
             _put(self._disconnected, client, None)
         elif event not in KEEP_GROUP and hasattr(request.body, "group_id"):
             _put(self._disturbed, request.body.group_id, None)
+            self._on_rebalance(client)
         if event is Event.LOST_ACK:
             for writer, log in self._written(request):
                 writer.unacknowledged.add(log.log_end_offset)
@@ -173,6 +186,8 @@ class Consequences:
     def on_request(self, request: ClientRequest) -> None:
         """Observe a request before the broker handles it."""
         client = request.client_id
+        if request.api == "SyncGroup":
+            self._on_rebalance(client)
         match request.api:
             case "ApiVersions" if request.targets:
                 body = request.body
@@ -259,8 +274,16 @@ class Consequences:
                 continue
             if (group := registry.find(name)) is not None:
                 found = group.offsets.get(TopicPartition(topic or "", index or 0))
-                reader.group, reader.latest = name, None
+                reader.group = name
                 reader.committed = None if found is None else found.offset
+                # A lag metric looks up the same offsets, but not as the result of a rebalance.
+                if reader.has_rebalanced:
+                    reader.lookups = {} if found is None else None
+                reader.has_rebalanced = False
+
+    def _on_rebalance(self, client: str) -> None:
+        for (each, _), reader in self._readers.items():
+            reader.has_rebalanced |= each == client
 
     def _on_list_offsets(self, request: ClientRequest) -> None:
         for topic in request.body.topics:
@@ -268,18 +291,21 @@ class Consequences:
                 target = Target(None, topic.name, each.partition_index)
                 reader = self._readers.get((request.client_id, target))
                 log = leader_log(request.broker, target)
-                if reader and log is not None and each.timestamp == _LATEST:
-                    reader.latest = log.last_stable_offset if reader.committed is None else None
+                is_end = each.timestamp in (_EARLIEST, _LATEST)
+                if reader and reader.lookups is not None and log is not None and is_end:
+                    is_latest = each.timestamp == _LATEST
+                    offset = log.last_stable_offset if is_latest else log.log_start_offset
+                    reader.lookups[each.timestamp] = offset
 
     def _on_fetch(self, request: ClientRequest) -> None:
         for target, offset in request.fetch_offsets.items():
             self._findings.pop((_NO_FETCH, request.client_id, target.topic), None)
             reader = _put(self._readers, (request.client_id, target), _Reader(offset))
-            if reader.group and reader.latest and reader.start < reader.latest <= offset:
+            if reader.group and reader.skips_to(offset):
                 text = _SKIPPED.format(reader.group, reader.start, offset - 1, target)
                 self._find((_SKIPPED, reader.group, target), request.client_id, text)
                 reader.group = None
-            reader.latest = None
+            reader.lookups = None
 
     def _find(self, key: tuple[object, ...], client: str, text: str) -> None:
         _put(self._findings, key, Consequence(_KINDS[key[0]], f"{text} (client {client!r})"))

@@ -11,10 +11,12 @@ from kavka.testing.chaos.group import REJOIN_SECONDS
 from kavka.testing.chaos.occasions import Note, Occasions
 from kavka.testing.chaos.plan import LATE_PARTITIONS_MAX, STALL_SECONDS, ChaosPlan, Event
 from kavka.testing.chaos.rebalances import Rebalances
+from kavka.testing.chaos.reserve import Reserve
 from kavka.testing.messages.targets import ClientRequest, Target
 
 _SMALL_FETCHES: Final = 12  # per topic
 _FIRST_FETCH_WITH_BATCHES: Final = 4
+_EMPTY_FETCH_SECONDS: Final = 0.3  # some clients commit only between two fetches
 
 
 class Deliveries:
@@ -29,6 +31,7 @@ class Deliveries:
         occasions: Occasions,
         note: Note,
         rebalances: Rebalances,
+        reserve: Reserve,
         on_delivery: Callable[[ClientRequest, dict[Target, Any]], None],
     ) -> None:
         self.partitions_read = 0
@@ -37,6 +40,7 @@ class Deliveries:
         self._occasions = occasions
         self._note = note
         self._rebalances = rebalances
+        self._reserve = reserve
         self._on_delivery = on_delivery
         self._withheld_until: dict[Target, float] = {}
 
@@ -61,13 +65,17 @@ class Deliveries:
             _throttle(request, response)
             return True
         due = [each for each in targets if not self._is_withheld(request, each)]
-        is_held = self._rebalances.hold_back(request, due)
-        if is_held:
-            due = _keep_first_record(request, {each: fetched[each] for each in due})
+        due, is_held = self._hold_back(request, {each: fetched[each] for each in due})
         if targets and not due:
-            if waited < REJOIN_SECONDS and not failed:
+            is_reserved = any(self._reserve.withholds(request, each) for each in targets)
+            patience = _EMPTY_FETCH_SECONDS if is_reserved else REJOIN_SECONDS
+            if waited < patience and not failed:
                 return None
-            due = targets
+            if not is_reserved:
+                due = targets
+            elif not failed:
+                _throttle(request, response)
+                return True
         changed = is_held or due != targets
         for target in set(targets).difference(due):
             fetched[target].records = b""
@@ -79,7 +87,22 @@ class Deliveries:
         self._on_delivery(request, {each: fetched[each].records for each in due})
         return changed
 
+    def _hold_back(
+        self, request: ClientRequest, fetched: dict[Target, Any]
+    ) -> tuple[list[Target], bool]:
+        """Return the partitions to deliver ahead of an event, and whether that event waits."""
+        targets = list(fetched)
+        if self._rebalances.hold_back(request, targets):
+            return _keep_first_record(request, fetched), True
+        if not self._reserve.begins(request, targets):
+            return targets, False
+        first = _keep_first_record(request, fetched)
+        is_needed_for_commit = not (first or self._reserve.precedes_outage)
+        return targets if is_needed_for_commit else first, True
+
     def _is_withheld(self, request: ClientRequest, target: Target) -> bool:
+        if self._reserve.withholds(request, target):
+            return True
         now, until = real_monotonic(), self._withheld_until
         if (
             target not in until

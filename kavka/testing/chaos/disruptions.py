@@ -6,7 +6,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SLOW_ACK_SECONDS, SLOW_JOIN_SECONDS, Event
+from kavka.testing.chaos.plan import SLOW_ACK_SECONDS, SLOW_JOIN_SECONDS, ChaosPlan, Event
 from kavka.testing.faults.fault_rules import DELAY, ERROR, Plan
 from kavka.testing.messages.targets import HEARTBEAT_APIS, ClientRequest
 
@@ -41,12 +41,18 @@ _KINDS: Final = {
     ),
     Event.UNKNOWN_TOPIC: _Kind({"Metadata"}, 0.5),
 }
+_NO_LEADER_FOR_CONSUMER: Final = _KINDS[Event.NO_LEADER]._replace(apis={"ListOffsets", "Fetch"})
 
 
 class Disruptions:
     """The disruptions of one run. ``begins`` counts an occasion, and reports a due event."""
 
-    def __init__(self, begins: Callable[[Event, ClientRequest, str], bool]) -> None:
+    def __init__(
+        self, plan: ChaosPlan, begins: Callable[[Event, ClientRequest, str], bool]
+    ) -> None:
+        self._kinds = dict(_KINDS)
+        if plan.is_aimed(Event.NO_LEADER):
+            self._kinds[Event.NO_LEADER] = _NO_LEADER_FOR_CONSUMER
         self._begins = begins
         self._ends: dict[tuple[Event, str], float] = {}
         self._informed: set[str] = set()  # clients that have listed all topics, which do not vanish
@@ -56,7 +62,7 @@ class Disruptions:
         is_listing = request.api == "Metadata" and request.targets and request.body.topics is None
         if is_listing and len(self._informed) < _CLIENTS_MAX:
             self._informed.add(request.client_id)
-        for event, kind in _KINDS.items():
+        for event, kind in self._kinds.items():
             if request.api not in kind.apis and request.api not in kind.also:
                 continue
             if event is Event.UNKNOWN_TOPIC and request.client_id in self._informed:

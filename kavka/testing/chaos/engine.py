@@ -20,6 +20,7 @@ from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import operations
 from kavka.testing.brokers.expelled import ExpelledMembers
 from kavka.testing.chaos.added_partitions import AddedPartitions
+from kavka.testing.chaos.batches import count_records
 from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences
 from kavka.testing.chaos.deliveries import Deliveries
 from kavka.testing.chaos.disruptions import Disruptions, Effect
@@ -27,9 +28,19 @@ from kavka.testing.chaos.group import REJOIN_SECONDS
 from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST, Losses
 from kavka.testing.chaos.occasions import Occasions
 from kavka.testing.chaos.outages import Outages
-from kavka.testing.chaos.plan import KEEP_GROUP, LATE_PARTITIONS_MAX, ChaosPlan, Event, Selection
+from kavka.testing.chaos.plan import (
+    AIMABLE,
+    AT_COMMIT,
+    KEEP_GROUP,
+    LATE_PARTITIONS_MAX,
+    ChaosPlan,
+    Event,
+    Selection,
+)
+from kavka.testing.chaos.reach import Miss, Reach, group_name
 from kavka.testing.chaos.rebalances import Rebalances
 from kavka.testing.chaos.request_faults import FAULTS, RequestFaults
+from kavka.testing.chaos.reserve import Reserve
 from kavka.testing.chaos.sessions import AbandonedSessions
 from kavka.testing.chaos.topic_history import TopicHistory
 from kavka.testing.faults.fault_rules import DISCONNECT, ERROR, ChaosOutcome, ChaosState, Rule
@@ -43,10 +54,6 @@ if TYPE_CHECKING:
 _EVENTS_KEPT: Final = 1_000
 _REPORT_SECONDS: Final = 3.0
 _EARLY: Final = '; records(at_least=) brought this event forward, and exclude=["expel"] avoids it'
-_EMPTY_PARTITION: Final = (
-    "The partition that was added to {} got no record. After the first result, write records with "
-    "many different keys, from a new producer or with seed(), and wait for their results"
-)
 _BACKGROUND: Final = (Event.SMALL_FETCHES, Event.LATE_PARTITIONS, Event.OFFSET_GAPS)
 
 
@@ -73,21 +80,26 @@ class ChaosRun:
         self._first_reported = 0
         self._lock = threading.RLock()
 
+        def is_running() -> bool:
+            return self.is_running
+
         self._plan = plan = ChaosPlan(seed, selection)
         self._occasions = occasions = Occasions(plan)
         self._consequences = Consequences()
         self._losses = Losses(plan)
+        self._reach = reach = Reach()
         note = self._note
         self._faults = RequestFaults(plan, occasions, note)
-        self._disruptions = Disruptions(self._begins)
-        self._outages = Outages(occasions, note)
-        self._sessions = AbandonedSessions(selection, expelled, lambda: self.is_running)
+        self._disruptions = Disruptions(plan, self._begins)
+        self._sessions = AbandonedSessions(selection, expelled, is_running)
         self._history = TopicHistory(plan, lambda event, what: note(event, None, what))
         self._partitions = AddedPartitions(plan, occasions, brokers)
-        self._rebalances = Rebalances(
-            plan, occasions, note, expelled, starting_points, brokers, lambda: self.is_running
+        self._rebalances = rebalances = Rebalances(
+            plan, occasions, note, reach, expelled, starting_points, brokers, is_running
         )
-        self._deliveries = Deliveries(plan, occasions, note, self._rebalances, self._on_delivery)
+        self._reserve = reserve = Reserve(plan, occasions, reach, rebalances, starting_points)
+        self._outages = Outages(plan, occasions, note, reach, reserve)
+        self._deliveries = Deliveries(plan, occasions, note, rebalances, reserve, self._on_delivery)
 
     def adopt_groups(self) -> None:
         """Follow the consumers that are already running, without waiting for their heartbeats."""
@@ -155,23 +167,22 @@ class ChaosRun:
             outcome = await self._losses.outcome(brokers, list(dict.fromkeys(names)))
         duplicates = await self.duplicates(brokers)
         with self._lock:
+            misses = self._reach.misses() + self._partitions.misses()
             return outcome._replace(
                 consequences=self._first_consequences(duplicates),
                 occasions=self._most_occasions(),
-                untried=self._untried(),
+                untried={str(each.event): each.advice for each in misses},
                 gave_up=self._rebalances.gave_up(),
+                tried=self._reach.tried() + self._partitions.tried(),
+                missed=[each.subject for each in misses],
+                can_be_aimed=any(map(self._can_be_aimed, misses)),
+                subjects=self._occasions.subjects(),
             )
 
-    def _untried(self) -> dict[str, str]:
-        """Say what the test must do for each event that had an occasion but proved nothing."""
-        untried = {
-            str(event): text
-            for event, text in self._rebalances.obstacles.items()
-            if self._rebalances.groups and event not in self._events.values()
-        }
-        if topics := self._partitions.empty_topics():
-            untried[str(Event.ADD_PARTITIONS)] = _EMPTY_PARTITION.format(" and ".join(topics))
-        return untried
+    def _can_be_aimed(self, miss: Miss) -> bool:
+        # A commit needs one record before it, and one after it.
+        records_needed = 2 if miss.event in AT_COMMIT else 1
+        return miss.event in AIMABLE and self._reach.records[miss.subject] >= records_needed
 
     def _first_consequences(self, duplicates: list[Consequence]) -> dict[str, str]:
         """Describe the first consequence of each kind."""
@@ -232,6 +243,7 @@ class ChaosRun:
         with self._lock:
             self._history.on_request(request)
             self._consequences.on_request(request)
+            self._reach.on_request(request)
             if request.api == "DeleteTopics":
                 self._partitions.forget_written()
             fault = self._outages.fault(request) or self._disruptions.fault(request)
@@ -239,6 +251,10 @@ class ChaosRun:
             self._sessions.follow(request, event, self._rebalances.groups)
             if plan:
                 self._consequences.on_fault(request, event)
+            if event is Event.NO_LEADER:  # another client's request may have started it
+                self._reach.meet(event, self._reach.consumers_of(request))
+            if request.api in ("OffsetCommit", "TxnOffsetCommit") and request.targets:
+                self._reserve.after_commit(request.body.group_id)
             if request.api == "Produce" and request.targets:
                 if event and plan and plan.action in (ERROR, DISCONNECT):
                     inputs = self._consequences.inputs()
@@ -272,7 +288,7 @@ class ChaosRun:
             case "EndTxn" if request.targets:
                 return self._faults.fault(request, [f"producer {request.body.transactional_id!r}"])
             case "OffsetCommit" | "TxnOffsetCommit" if request.targets:
-                subject = f"group {request.body.group_id!r}"
+                subject = group_name(request.body.group_id)
                 if not (
                     request.body.member_id
                     and self._occasions.is_due(Event.EXPEL_AT_COMMIT, subject)
@@ -294,6 +310,8 @@ class ChaosRun:
         for target, data in records.items():
             self._losses.on_delivery(target, request.fetch_offsets[target])
             self._consequences.on_delivery(request, target, data)
+            count = count_records(data, request.fetch_offsets[target])
+            self._reach.on_delivery(self._reach.consumers(request.client_id, [target]), count)
         for topic in {each.topic for each in records}:
             if topic and self._partitions.is_due(topic):
                 for controller in self._brokers()[:1]:
@@ -308,6 +326,8 @@ class ChaosRun:
     def _note(self, event: Event, request: ClientRequest | None, *details: object) -> None:
         text, group = event.value[1].format(*details), None
         with self._lock:
+            if event is not Event.ADD_PARTITIONS:  # its work is a record in the new partition
+                self._reach.on_event(event, request)
             if request is not None:
                 self._consequences.on_event(event, request)
                 text += f" (client {request.client_id!r})"

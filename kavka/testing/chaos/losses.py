@@ -26,7 +26,8 @@ _LOSSES_MAX: Final = 100
 _STORED_MAX: Final = 100_000  # events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
 _RETRY_SECONDS: Final = 1.5  # longer than the default retry.backoff.max.ms
-_JUDGED: Final = (Event.REFUSED_WRITE, Event.WRITE_TIMEOUT)  # a correct producer may give up
+_JUDGED: Final = (Event.REFUSED_WRITE, Event.WRITE_TIMEOUT, Event.LONG_OUTAGE)
+"""The events in which a correct producer may give up."""
 
 _Content = tuple[str, bytes | None, bytes]  # topic, key and value
 

@@ -49,3 +49,7 @@ class Occasions:
     def most(self) -> dict[Event, int]:
         """Return how many occasions each event had, for the subject that had the most."""
         return {each: max(self._counts[each].values()) for each in Event if each in self._counts}
+
+    def subjects(self) -> int:
+        """Return the most topics, groups or producers at which one event had an occasion."""
+        return max((len(self._counts.get(each, ())) for each in Event), default=0)

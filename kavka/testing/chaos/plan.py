@@ -12,7 +12,7 @@ Names: TypeAlias = str | Collection[str]
 ALL: Final = "all"
 ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
 _FIRST_RELEASE: Final = 5
-_RELEASE: Final = 9  # raise it when a release adds or changes an event
+_RELEASE: Final = 10  # raise it when a release adds or changes an event
 
 
 def seeds_of(release: int) -> range:
@@ -24,14 +24,17 @@ def seeds_of(release: int) -> range:
     return range(first, first + 1_000_000)
 
 
-RANDOM_SEEDS: Final = seeds_of(_RELEASE)
+RANDOM_SEEDS: Final = seeds_of(9)  # later seeds differ only for a name like restart@1
 SWEEP_SEED: Final = RANDOM_SEEDS.start
-"""The seed of every run of a sweep. It only selects the release, as the run's name is its plan."""
+"""The seed of a sweep's runs. It only selects the release, as the run's name is its plan."""
+AIMING_SEED: Final = seeds_of(10).start
+"""The seed with which a sweep repeats an event, to aim it at a consumer that still has work."""
 
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
 SLOW_ACK_SECONDS: Final = 2.5
 SLOW_JOIN_SECONDS: Final = 3.0
+LONG_OUTAGE_SECONDS: Final = 65.0  # longer than Java's default.api.timeout.ms and max.block.ms
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
 _EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)  # for the events since 0.7
@@ -72,6 +75,7 @@ class Event(Enum):
     OUT_OF_RANGE = 0.3, "Retention had deleted the start of {}, beyond any committed offset"
     OFFSETS_EXPIRED = 0.25, "The committed offsets of {} expired while it had no members"
     ADD_PARTITIONS = 0.3, "A partition was added to {}"
+    LONG_OUTAGE = 0.0, "{} closed its connections and served nothing for 65 s"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
@@ -84,6 +88,10 @@ class Event(Enum):
             names = ", ".join(sorted(known))
             raise ValueError(f"unknown chaos event {name!r}; the events are {names}")
         return known[name]
+
+    def is_described_by(self, text: str) -> bool:
+        """Return whether a line of the report describes this event."""
+        return all(part in text for part in self.value[1].split("{}"))
 
     @property
     def since(self) -> int:
@@ -102,9 +110,23 @@ KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN
 AT_HEARTBEAT: Final = (Event.EXPEL, Event.REBALANCE, Event.ANOTHER_MEMBER)
 """The events whose occasion is a delivery of records, and which fire at the next heartbeat."""
 
+AT_COMMIT: Final = (
+    Event.COMMIT_ERROR,
+    Event.EXPEL_AT_COMMIT,
+    Event.ILLEGAL_GENERATION,
+    Event.REBALANCE_AT_COMMIT,
+)
+"""The events whose occasion is a commit."""
+
+OUTAGES: Final = {Event.RESTART: 2.0, Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS}
+"""The events in which a broker serves nothing, and their seconds."""
+
+AIMABLE: Final = (*AT_COMMIT, *OUTAGES, Event.NO_LEADER)
+"""The events that can wait for a consumer that has work."""
+
 _AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
 _ONE_OCCASION: Final = frozenset(
-    {*_AT_FIRST, Event.SMALL_FETCHES, Event.EARLY_REBALANCE}
+    {*_AT_FIRST, Event.SMALL_FETCHES, Event.EARLY_REBALANCE, Event.LONG_OUTAGE}
     | {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.OFFSETS_EXPIRED}
 )
 """The events that apply from the start of a run, or not at all."""
@@ -178,6 +200,8 @@ class Selection(NamedTuple):
             return False
         if event in self.named_events():
             return True
+        if event is Event.LONG_OUTAGE:  # tests must be written to wait for it
+            return False
         is_default = not self.events and event not in _OPTIONAL
         return (is_default or ALL in self.events) and event.since <= release
 
@@ -236,6 +260,12 @@ class ChaosPlan:
         pinned = [each for each in self.turns if selection.named_events().get(each)]
         self.held_for = [each for each in pinned if each in AT_HEARTBEAT and self.release >= 9]
         """The events for which records are held back. With drawn events, waits would add up."""
+        self.aimed = _aimed_event(selection) if self.release >= 10 else None
+        """The event that waits for a consumer with work, and its occasion. It may be excluded."""
+
+    def is_aimed(self, event: Event) -> bool:
+        """Return whether an event waits for a consumer that has work."""
+        return self.aimed is not None and self.aimed[0] is event
 
     def single_run(self, event: Event) -> str:
         """Name the run that has only this event of the plan, such as ``expel@2``."""
@@ -296,6 +326,16 @@ def describe_omissions(seed: int, selection: Selection) -> str:
         f"seeds of release 0.{release} omit {', '.join(omitted)}. "
         f"Seeds from {RANDOM_SEEDS.start} to {RANDOM_SEEDS[-1]} have these too"
     )
+
+
+def _aimed_event(selection: Selection) -> tuple[Event, int] | None:
+    """Return the event and the occasion of a selection like ``restart@1``, if it can be aimed."""
+    if len(selection.events) != 1:
+        return None
+    for event, occasion in selection.named_events().items():
+        if occasion and event in AIMABLE:
+            return event, occasion
+    return None
 
 
 def _split_seed(seed: int) -> tuple[int, int]:

@@ -13,6 +13,7 @@ from kavka.testing.chaos.holdback import NOTICE_SECONDS
 from kavka.testing.chaos.logs import end_offsets, leader_log
 from kavka.testing.chaos.occasions import SUBJECTS_MAX, Note, Occasions
 from kavka.testing.chaos.plan import AT_HEARTBEAT, ChaosPlan, Event
+from kavka.testing.chaos.reach import Reach, group_name
 from kavka.testing.messages.starting_points import StartingPoints
 from kavka.testing.messages.targets import ClientRequest, Target
 
@@ -27,7 +28,7 @@ _ENDED_FIRST: Final = (
     "The test ended before its consumer's next heartbeat. Let it read all records that it writes, "
     "and keep heartbeat.interval.ms at 3000 or less"
 )
-_STARTS_AT_END: Final = (
+STARTS_AT_END: Final = (
     "The consumer starts at the end of its topic, so it would skip records that wait for a "
     "rebalance. Set auto.offset.reset=earliest, or write more input after the first result"
 )
@@ -45,16 +46,17 @@ class Rebalances:
         plan: ChaosPlan,
         occasions: Occasions,
         note: Note,
+        reach: Reach,
         expelled: ExpelledMembers,
         starting_points: StartingPoints,
         brokers: Callable[[], Sequence["Broker"]],
         is_running: Callable[[], bool],
     ) -> None:
         self.groups: dict[str, Group] = {}
-        self.obstacles = dict.fromkeys(plan.held_for, _ENDED_FIRST)  # if they do not fire
         self._plan = plan
         self._occasions = occasions
         self._note = note
+        self._reach = reach
         self._expelled = expelled
         self._starting_points = starting_points
         self._brokers = brokers
@@ -72,6 +74,8 @@ class Rebalances:
                 group = self.groups.setdefault(name, Group())
                 group.readers.update(readers)
                 group.was_running = True
+                for client_id, topic in readers:
+                    self._reach.add_reader(name, client_id, topic)
         # A fetch that is already waiting would get the test's first records unobserved.
         _end_long_polls(broker)
 
@@ -182,13 +186,14 @@ class Rebalances:
             try:
                 member.join()
             except KafkaError as error:
-                self.obstacles[event] = f"No other member could join: {error.message}"
+                advice = f"No other member could join: {error.message}"
+                self._reach.explain(event, group_name(name), advice)
                 return
         elif event in (Event.REBALANCE, Event.EARLY_REBALANCE):
             broker.groups.rebalance(name, events.REASON)
         else:
             events.remove_members(broker, self._expelled, name, [request.body.member_id])
-        self._note(event, request, f"group {name!r}")
+        self._note(event, request, group_name(name))
 
     # -- fetched records ------------------------------------------------------------------------
 
@@ -218,8 +223,9 @@ class Rebalances:
                 if not (is_reading and is_undisturbed and is_occasion):
                     continue
                 if self._starting_points.would_skip(request.client_id, targets):
-                    self.obstacles[event] = _STARTS_AT_END
+                    self._reach.explain(event, group_name(name), STARTS_AT_END)
                 else:
+                    self._reach.explain(event, group_name(name), _ENDED_FIRST)
                     group.hold_back(event)
                     is_held = True
         return is_held

@@ -8,7 +8,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.testing.brokers import events
 from kavka.testing.brokers.expelled import ExpelledMembers
 from kavka.testing.chaos.group import REJOIN_SECONDS
-from kavka.testing.chaos.plan import Event, Selection
+from kavka.testing.chaos.plan import OUTAGES, Event, Selection
 from kavka.testing.messages.targets import MEMBERSHIP_APIS, ClientRequest
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ class AbandonedSessions:
         for name in groups:
             if broker.groups.registry.status(name) is not ErrorCode.NONE:
                 continue
-            if event is Event.RESTART or (event is Event.COORDINATOR_MOVE and name in named):
+            if event in OUTAGES or (event is Event.COORDINATOR_MOVE and name in named):
                 self._cut_off[name] = {
                     each.member_id
                     for each in events.status_on(broker, name).members

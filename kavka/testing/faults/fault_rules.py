@@ -92,6 +92,10 @@ class ChaosOutcome(NamedTuple):
     occasions: Mapping[str, int] = {}  # how many each event had, whether or not it was planned
     untried: Mapping[str, str] = {}  # by event: why it proved nothing, and what the test must do
     gave_up: str = ""  # describes a consumer that stopped waiting for records that were held back
+    tried: Sequence[str] = ()  # names the clients that had work after an event
+    missed: Sequence[str] = ()  # names the consumers and topics that ``untried`` is about
+    can_be_aimed: bool = False  # a run that holds records back could try what is untried
+    subjects: int = 0  # the most topics, groups or producers at which one event had an occasion
 
 
 class State(NamedTuple):

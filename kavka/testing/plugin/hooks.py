@@ -264,10 +264,8 @@ def thread_errors(item: pytest.Item) -> list[BaseException]:
 
 def _choose_seed(item: pytest.Item, options: _ChaosOptions) -> int | None:
     """Return the seed of a test's run, or None if any will do."""
-    from kavka.testing.chaos.plan import ROUND, SWEEP_SEED
+    from kavka.testing.chaos.plan import ROUND
 
-    if _is_run_of_sweep(item.config):
-        return SWEEP_SEED
     run: int | None = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
     if options.seed is not None:
         return options.seed + (run or 0)

@@ -15,10 +15,10 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SWEEP_SEED
 from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
 from kavka.testing.sweep import short_waits
+from kavka.testing.sweep.attempts import Attempt, Run
 from kavka.testing.sweep.findings import (
     CRASH,
     HANG,
@@ -28,8 +28,9 @@ from kavka.testing.sweep.findings import (
     Finding,
     Verdict,
 )
+from kavka.testing.sweep.progress import Progress
 from kavka.testing.sweep.report import OptionNames, conclusion, failure_text
-from kavka.testing.sweep.runs import TIMEOUT_MAX, Attempt, Summary, Sweep
+from kavka.testing.sweep.runs import TIMEOUT_MAX, Summary, Sweep
 
 _NAMES: Final = OptionNames("--kavka-chaos-events", "kavka_chaos_accept")
 _TESTS_SHOWN: Final = 10  # without -v
@@ -154,12 +155,15 @@ class _Sweep:
 
     def _sweep_waiting(self, session: pytest.Session) -> None:
         earlier_failures = session.testsfailed
+        progress = Progress(len(self._waiting))
         with self._brokers.offline():
             while self._waiting:
                 self._sweep_and_publish(*self._waiting[0])
                 del self._waiting[0]
                 if _is_stopping(session) and session.testsfailed > earlier_failures:
                     return
+                if left := progress.step():
+                    self._show(f"Swept {progress.done} of {progress.total} tests ({left})")
 
     def _sweep_and_publish(self, item: pytest.Item, reports: list[pytest.TestReport]) -> None:
         summary = Summary(item.nodeid)
@@ -199,21 +203,27 @@ class _Sweep:
         if not runs:
             summary.obstacle = _why_no_runs(undisturbed)
         job = job._replace(
-            seconds=self._rules.limit(undisturbed.seconds),
             threads_must_survive=not undisturbed.has_thread_errors,
             usual_errors=undisturbed.logged_errors,
             usual_exits=undisturbed.exits,
         )
 
-        def attempt(run: str) -> Attempt:
-            result = self._launcher.run(job._replace(run=run))
-            result = result._replace(verdict=self._verdict(item, run, result))
+        def attempt(run: Run) -> Attempt:
+            seconds = self._rules.limit(run, undisturbed.seconds, undisturbed.subjects)
+            result = self._launcher.run(job._replace(run=run.name, mode=run.mode, seconds=seconds))
+            result = result._replace(verdict=self._verdict(item, run.name, result))
             command = self._command(item, run, result)
             failures = {item.nodeid: result.verdict} if result.verdict else {}
-            excuse = short_waits.excuse(run, result.expired_wait) if result.has_fired else ""
+            excuse = short_waits.excuse(run.name, result.expired_wait) if result.has_fired else ""
             gave_up = excuse or result.gave_up
             return Attempt(
-                failures, result.has_fired, command, result.report, result.untried, gave_up
+                failures,
+                result.has_fired,
+                command,
+                result.report,
+                result.untried,
+                gave_up,
+                result.coverage,
             )
 
         def show(progress: str) -> None:
@@ -245,15 +255,15 @@ class _Sweep:
         is_limited = names_whole_events or bool(self._config.option.kavka_chaos_events)
         return self._rules.choose_runs(summary, selection, occasions, is_limited)
 
-    def _command(self, item: pytest.Item, run: str, result: Result) -> str:
+    def _command(self, item: pytest.Item, run: Run, result: Result) -> str:
         options = []
         if result.needs_sweep:
             options.append("--kavka-chaos-sweep")
             if self._rules.timeout:
                 options.append(f"--kavka-chaos-timeout={self._rules.timeout:g}")
         else:
-            options.append(f"--kavka-chaos-seed={SWEEP_SEED}")
-        return hooks.command(item, *options, events=[run])
+            options.append(f"--kavka-chaos-seed={run.seed}")
+        return hooks.command(item, *options, events=[run.name])
 
     def _show(self, line: str) -> None:
         terminal = self._config.pluginmanager.get_plugin("terminalreporter")

@@ -19,6 +19,7 @@ import pytest
 
 from kavka.runtime import platform
 from kavka.runtime.atomic_file import write_file
+from kavka.testing.sweep.attempts import PLAIN, Coverage
 from kavka.testing.sweep.findings import CRASH, HANG, Verdict
 
 JOB_FILE: Final = "job.json"
@@ -45,6 +46,7 @@ class Job(NamedTuple):
     threads_must_survive: bool = False  # even if the test passes
     usual_errors: Sequence[str] = ()  # those that the undisturbed run has logged
     usual_exits: Sequence[str] = ()  # of the subprocesses that have failed in that run too
+    mode: str = PLAIN
 
 
 class Result(NamedTuple):
@@ -66,6 +68,8 @@ class Result(NamedTuple):
     expired_wait: float | None = None  # its seconds at most, if that was the only failure
     has_own_chaos: bool = False  # the test has started or stopped chaos itself
     missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
+    subjects: int = 0  # the topics or groups that can have had an event in turn
+    coverage: Coverage = Coverage()
 
 
 class Launcher:
@@ -89,8 +93,9 @@ class Launcher:
             options = [f"--kavka-sweep-folder={folder}"]
             status = self._call(options, folder / "output", job.seconds + _START_SECONDS)
             if text := (folder / RESULT_FILE).read_text():
-                verdict, *rest = json.loads(text)
-                return Result(verdict and Verdict(*verdict), *rest)
+                verdict, *rest, coverage = json.loads(text)
+                result = Result(verdict and Verdict(*verdict), *rest)
+                return result._replace(coverage=Coverage(*coverage))
             output = (folder / "output").read_bytes()[-_OUTPUT_BYTES:].decode(errors="replace")
         if status is None:
             symptom = "The process stopped responding"

@@ -17,12 +17,13 @@ from typing import Any, Final
 import pytest
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import Event
+from kavka.testing.chaos.plan import SWEEP_SEED, Event, Selection
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.plugin import hooks, sweep_brokers, verdicts
 from kavka.testing.plugin.sweep_chaos import RunChaos
 from kavka.testing.plugin.sweep_children import Children
 from kavka.testing.plugin.sweep_process import EXIT_SECONDS, JOB_FILE, RESULT_FILE, Job, Result
+from kavka.testing.sweep.attempts import Coverage, Run
 
 _STDERR: Final = 2
 _FRAMES_SHOWN: Final = 12
@@ -54,10 +55,15 @@ def pytest_configure(config: pytest.Config) -> None:
     config.args[:] = [job.test]
     vars(config.option).update(_OVERRIDES, basetemp=str(folder / "tmp"))
     if job.run is None:
+        config.option.kavka_chaos_seed = SWEEP_SEED
         config.option.kavka_chaos_exclude = list(map(str, Event))
     else:
-        config.option.kavka_chaos_events = [job.run]
-    chaos = RunChaos(sweep_brokers.watch(config))
+        run = Run(job.run, job.mode)
+        selection = run.selection(Selection())
+        config.option.kavka_chaos_seed = run.seed
+        config.option.kavka_chaos_events = list(selection.events)
+        config.option.kavka_chaos_exclude = list(selection.exclude)
+    chaos = RunChaos(sweep_brokers.watch(config), config.option.kavka_chaos_seed)
     config.pluginmanager.register(chaos)
     config.pluginmanager.register(_Run(job, folder / RESULT_FILE, chaos))
 
@@ -181,7 +187,7 @@ class _Run:
             seconds=seconds,
             has_thread_errors=bool(self._thread_errors),
             logged_errors=self._log.lines,
-            untried=outcome.untried,
+            untried={event: text for each in outcomes for event, text in each.untried.items()},
             gave_up=outcome.gave_up,
             exits=self._exits,
             has_broker=self._chaos.has_broker(),
@@ -189,6 +195,8 @@ class _Run:
             expired_wait=self._expired_wait if len(errors) == 1 else None,
             has_own_chaos=self._chaos.has_own_chaos,
             missed_ports=self._chaos.missed_ports(),
+            subjects=sum(each.subjects for each in outcomes),
+            coverage=Coverage.of(outcomes),
         )
         with self._lock:
             if not self._file.closed:

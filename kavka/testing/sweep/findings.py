@@ -27,6 +27,7 @@ class Verdict(NamedTuple):
     symptom: str  # what the application did
     signature: str  # equal for equal failures, and empty if nothing shows the cause
     cause: str = ""  # what the broker saw
+    alias: str = ""  # another name of the test, under which a line can accept the failure
 
 
 class Finding(NamedTuple):
@@ -36,10 +37,11 @@ class Finding(NamedTuple):
     run: str  # such as "expel@2"
     command: str
     status: str
-    kind: str  # this field and the next three are those of its Verdict
+    kind: str  # this field and the next four are those of its Verdict
     symptom: str
     signature: str
     cause: str
+    alias: str = ""
 
 
 class Acceptance(NamedTuple):
@@ -75,7 +77,7 @@ class Acceptance(NamedTuple):
             finding.kind == self.kind
             and (self.text in finding.symptom or self.text in finding.cause)
             and (has_event or not self.events)
-            and re.match(pattern, finding.test) is not None
+            and any(re.match(pattern, name) for name in (finding.test, finding.alias) if name)
         )
 
 

@@ -14,7 +14,7 @@ from kavka.testing.sweep.findings import (
     merge,
     table,
 )
-from kavka.testing.sweep.runs import Summary
+from kavka.testing.sweep.runs import Summary, first_few
 
 
 class OptionNames(NamedTuple):
@@ -60,18 +60,24 @@ def conclusion(
 
 
 def _idle_lines(summaries: Sequence[Summary]) -> Iterator[str]:
-    """Name the events that no run has tried, and say what the tests must do to try them."""
-    known = {event: text for each in summaries for event, text in each.advice.items()}
-    events_by_advice: dict[str, list[str]] = {}
-    for event in _idle_events(summaries):
-        events_by_advice.setdefault(known.get(event, ""), []).append(event)
-    for advice, events in events_by_advice.items():
-        if advice:
-            yield f"Not tried: {', '.join(events)}"
-            yield f"  {advice}"
-        else:
-            yield f"Never fired, as the tests ended first: {', '.join(events)}"
-            yield "  Write more input after the first result, and wait for its result too."
+    """Name the events that were not tried everywhere, and say what the tests must do."""
+    idle = _idle_events(summaries)
+    events: dict[tuple[str, str], dict[str, None]] = {}  # by heading and advice
+    tests: dict[tuple[str, str], list[str]] = {}
+    for summary in summaries:
+        for event, advice in summary.advice.items():
+            key = "Not tried" if event in idle else "Partly tried", advice
+            events.setdefault(key, {})[event] = None
+            tests.setdefault(key, []).append(summary.test)
+    for (heading, advice), names in sorted(events.items()):
+        yield f"{heading}: {', '.join(names)}"
+        if len(summaries) > 1:
+            yield f"  In {first_few(tests[heading, advice])}"
+        yield f"  {advice}"
+    explained = {event for each in summaries for event in each.advice}
+    if silent := [each for each in idle if each not in explained]:
+        yield f"Never fired, as the tests ended first: {', '.join(silent)}"
+        yield "  Write more input after the first result, and wait for its result too."
 
 
 def _idle_events(summaries: Sequence[Summary]) -> list[str]:

@@ -1,26 +1,31 @@
 """The choice of a sweep's runs, their time limits, and the confirmation of their failures."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, TypeAlias
 
-from kavka.testing.chaos.consequences import LOST
-from kavka.testing.chaos.plan import ALL, Selection, parse_event
-from kavka.testing.sweep.findings import (
-    ACCEPTED,
-    CRASH,
-    NEW,
-    UNCONFIRMED,
-    Acceptance,
-    Finding,
-    Verdict,
-)
+from kavka.testing.chaos.plan import ALL, Event, Selection, parse_event
+from kavka.testing.sweep.attempts import AIMED, CONTROL, Attempt, Run
+from kavka.testing.sweep.findings import ACCEPTED, CRASH, NEW, UNCONFIRMED, Acceptance, Finding
+from kavka.testing.sweep.progress import Progress
+from kavka.testing.sweep.short_waits import patience
+
+Attempter: TypeAlias = Callable[[Run], Attempt]
+"""A function that runs the test or the command once."""
+
+Trial: TypeAlias = dict[Run, Attempt]
+"""The first attempts at one event and occasion, in their order. The last one counts."""
 
 TIMEOUT_MAX: Final = 86_400
 _HANG_SECONDS: Final = 40.0  # longer than the fixture waits under chaos, since it explains more
 _HANG_FACTOR: Final = 3  # times the undisturbed run, in addition
 _UNDISTURBED_SECONDS: Final = 600.0  # includes builds and fixtures, whose time is unknown
+_NAMES_SHOWN: Final = 3
+_NEEDS_RECORDS: Final = (
+    "A test fails even without the event if its records are held back. Let it poll until it has "
+    "them all, for up to {} s"
+)
 
 
 @dataclass
@@ -30,29 +35,11 @@ class Summary:
     test: str
     obstacle: str = ""  # why the test was not swept
     runs: dict[str, bool] = field(default_factory=dict)  # whether each has tried its event
-    advice: dict[str, str] = field(default_factory=dict)  # by an event that was not tried
+    advice: dict[str, str] = field(default_factory=dict)  # by an event that a client has missed
+    has_fired: bool = False  # in any run
+    impatient_runs: list[str] = field(default_factory=list)  # whose failures cannot be judged
     findings: list[dict[str, str]] = field(default_factory=list)
     optional_events: list[str] = field(default_factory=list)  # had an occasion, and were not tried
-
-
-class Attempt(NamedTuple):
-    """The result of running a test or a command once under an event."""
-
-    failures: Mapping[str, Verdict]  # by test
-    has_fired: bool
-    command: str  # repeats the run
-    report: str
-    untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
-    gave_up: str = ""
-
-    def was_impatient(self, test: str) -> bool:
-        """Return whether a test may have failed only because it did not wait for its records."""
-        verdict = self.failures.get(test)
-        return bool(self.gave_up and verdict and verdict.kind not in (CRASH, LOST))
-
-    def blames_event(self, test: str) -> bool:
-        """Return whether a test has failed in a way for which the event can be the cause."""
-        return self.has_fired and test in self.failures and not self.was_impatient(test)
 
 
 class Sweep(NamedTuple):
@@ -66,9 +53,10 @@ class Sweep(NamedTuple):
         """Return the seconds that the undisturbed run may take."""
         return max(_UNDISTURBED_SECONDS, self.timeout or 0)
 
-    def limit(self, undisturbed_seconds: float) -> float:
-        """Return the seconds after which a run under an event is a hang."""
-        return self.timeout or _HANG_SECONDS + _HANG_FACTOR * undisturbed_seconds
+    def limit(self, run: Run, undisturbed_seconds: float, subjects: int) -> float:
+        """Return the seconds after which a run is a hang, if it has so many topics or groups."""
+        delays = subjects * patience(run.event)  # each can have the event in turn
+        return self.timeout or _HANG_SECONDS + _HANG_FACTOR * undisturbed_seconds + delays
 
     def choose_runs(
         self, summary: Summary, selection: Selection, occasions: Mapping[str, int], is_limited: bool
@@ -89,57 +77,141 @@ class Sweep(NamedTuple):
         summary.optional_events = list(dict.fromkeys(untried))
         return runs
 
+    def trial(self, name: str, attempt: Attempter) -> Trial:
+        """Cause an event at its occasion, and again with held records if a consumer missed it."""
+        plain = Run(name)
+        aimed = Run(name, AIMED)
+        if plain.event is Event.LONG_OUTAGE:  # too long to spend on a test's producer first
+            result = attempt(aimed)
+            return {aimed: result} if result.has_fired else {plain: attempt(plain)}
+        trial = {plain: attempt(plain)}
+        if trial[plain].coverage.can_be_aimed and self._passes(trial):
+            trial[aimed] = attempt(aimed)
+        return trial
+
     def new_findings(
         self,
         summary: Summary,
         runs: Sequence[str],
-        attempt: Callable[[str], Attempt],
+        attempt: Attempter,
         show: Callable[[str], None],
+        concurrent: Iterable[tuple[str, Trial]] = (),
     ) -> Iterator[tuple[Finding, str]]:
-        """Make the runs, note them in the summary, and yield each new finding with its report."""
-        for number, run in enumerate(runs, 1):
-            first = attempt(run)
-            progress = f"[{number}/{len(runs)}] {run}"
-            reach = _note_reach(summary, run, first)
-            if not first.failures:
-                show(f"{progress}: {reach}")
-                continue
-            findings = self._confirm(run, first, attempt)
-            summary.findings += [each._asdict() for each in findings]
-            results = dict.fromkeys(f"{each.kind} ({each.status})" for each in findings)
-            show(f"{progress}: {', '.join(results)}")
-            yield from ((each, first.report) for each in findings if each.status == NEW)
+        """Make the runs, note them in the summary, and yield each new finding with its report.
+
+        ``concurrent`` has trials that ran side by side. Each that has failed is made again alone.
+        """
+        progress = Progress(len(runs))
+
+        def conclude(name: str, trial: Trial) -> Iterator[tuple[Finding, str]]:
+            reports, result = self._judge(summary, trial, attempt)
+            left = progress.step()
+            show(f"[{progress.done}/{progress.total}] {name}: {result}" + (left and f" ({left})"))
+            yield from (each for each in reports.items() if each[0].status == NEW)
+
+        remaining = list(runs)
+        for name, trial in concurrent:
+            if self._passes(trial):
+                remaining.remove(name)
+                yield from conclude(name, trial)
+            else:
+                show(f"{name} failed beside other runs, and will run again alone")
+        for name in remaining:
+            yield from conclude(name, self.trial(name, attempt))
+
+    def _passes(self, trial: Trial) -> bool:
+        """Return whether all failures of a trial are accepted."""
+        findings = (found for run, each in trial.items() for found in self._findings(run, each))
+        return all(each.status == ACCEPTED for each in findings)
+
+    def _findings(self, run: Run, attempt: Attempt) -> Iterator[Finding]:
+        """Yield a finding for each failed test, as accepted or as new."""
+        for test, verdict in attempt.failures.items():
+            finding = Finding(test, run.name, attempt.command, NEW, *verdict)
+            is_accepted = any(each.matches(finding) for each in self.accepted)
+            yield finding._replace(status=ACCEPTED) if is_accepted else finding
+
+    def _judge(
+        self, summary: Summary, trial: Trial, attempt: Attempter
+    ) -> tuple[dict[Finding, str], str]:
+        """Note a trial in the summary. Return the report of each finding, and the result."""
+        findings: dict[tuple[str, str], tuple[Finding, str]] = {}  # by test and kind
+        for run, first in trial.items():
+            if run.mode == AIMED:
+                first = self._without_side_effects(run, first, attempt)
+            summary.has_fired |= first.has_fired
+            for each in self._confirm(summary, run, first, attempt):
+                findings[each.test, each.kind] = each, first.report
+        reach = _note_reach(summary, run, first)
+        reports = dict(findings.values())
+        summary.findings += [each._asdict() for each in reports]
+        results = dict.fromkeys(f"{each.kind} ({each.status})" for each in reports)
+        return reports, ", ".join(results) or reach
+
+    def _without_side_effects(self, run: Run, aimed: Attempt, attempt: Attempter) -> Attempt:
+        """Drop the failures that holding records back causes by itself, as a control run shows."""
+        suspects = [each for each in self._findings(run, aimed) if each.status == NEW]
+        if not suspects:
+            return aimed
+        control = attempt(run._replace(mode=CONTROL)).failures
+        failures = dict(aimed.failures)
+        for each in suspects:
+            in_control = control.get(each.test)
+            crashes_only_with_event = each.kind == CRASH and in_control and in_control.kind != CRASH
+            if aimed.was_impatient(each.test) or (in_control and not crashes_only_with_event):
+                del failures[each.test]
+        if failures == aimed.failures:
+            return aimed
+        return aimed._replace(
+            failures=failures,
+            untried={str(run.event): _NEEDS_RECORDS.format(patience(run.event))},
+            coverage=aimed.coverage._replace(tried=()),
+        )
 
     def _confirm(
-        self, run: str, first: Attempt, attempt: Callable[[str], Attempt]
-    ) -> list[Finding]:
-        """Return the findings of a failed run. One is new only if its test fails a second time."""
+        self, summary: Summary, run: Run, first: Attempt, attempt: Attempter
+    ) -> Iterator[Finding]:
+        """Yield the findings of a run. One is new only if its test fails a second time."""
         second_attempt = cache(attempt)  # made only if needed, and once for all tests
-        findings = []
-        for test, verdict in first.failures.items():
-            finding = Finding(test, run, first.command, NEW, *verdict)
-            if any(each.matches(finding) for each in self.accepted):
-                finding = finding._replace(status=ACCEPTED)
-            elif first.was_impatient(test):
+        for finding in self._findings(run, first):
+            test = finding.test
+            if finding.status == ACCEPTED:
+                yield finding
+                continue
+            latest = second_attempt(run) if first.blames_event(test) else first
+            if latest.blames_event(test):
+                yield finding
+                continue
+            if first.gave_up or (latest.failures and latest.gave_up):
+                summary.impatient_runs.append(run.name)
+            if first.was_impatient(test):
                 cause = ". ".join(filter(None, (first.gave_up, finding.cause)))
-                finding = finding._replace(status=UNCONFIRMED, cause=cause)
-            elif not (first.blames_event(test) and second_attempt(run).blames_event(test)):
-                finding = finding._replace(status=UNCONFIRMED)
-            findings.append(finding)
-        return findings
+                finding = finding._replace(cause=cause)
+            yield finding._replace(status=UNCONFIRMED)
 
 
-def _note_reach(summary: Summary, run: str, attempt: Attempt) -> str:
+def _note_reach(summary: Summary, run: Run, attempt: Attempt) -> str:
     """Note whether a run has tried its event, and return the words for that if it has passed."""
-    event = str(parse_event(run)[0])
+    event = str(run.event)
     advice = ""
     if not attempt.failures:
         advice = attempt.untried.get(event, "")
     elif all(map(attempt.was_impatient, attempt.failures)):
         advice = attempt.gave_up
-    if advice:
-        summary.runs[run] = False
-        summary.advice[event] = advice
+    if not advice:
+        summary.runs[run.name] = attempt.has_fired
+        return "ok" if attempt.has_fired else "did not fire"
+    is_partly_tried = bool(attempt.coverage.tried) and not attempt.failures
+    summary.runs[run.name] = is_partly_tried
+    summary.advice[event] = advice
+    if not is_partly_tried:
         return "not tried"
-    summary.runs[run] = attempt.has_fired
-    return "ok" if attempt.has_fired else "did not fire"
+    return f"not tried for {first_few(attempt.coverage.missed)}"
+
+
+def first_few(names: Iterable[str]) -> str:
+    """List the first names, and count the others."""
+    distinct = list(dict.fromkeys(names))
+    text = ", ".join(distinct[:_NAMES_SHOWN])
+    others = len(distinct) - _NAMES_SHOWN
+    return f"{text} and {others} more" if others > 0 else text

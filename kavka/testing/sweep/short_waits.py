@@ -3,6 +3,7 @@
 from typing import Final
 
 from kavka.testing.chaos.plan import (
+    LONG_OUTAGE_SECONDS,
     SLOW_ACK_SECONDS,
     SLOW_JOIN_SECONDS,
     STALL_SECONDS,
@@ -13,6 +14,7 @@ from kavka.testing.chaos.plan import (
 _DELAYS: Final = {
     Event.STALL: STALL_SECONDS,
     Event.SLOW_ACK: SLOW_ACK_SECONDS,
+    Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS,
     Event.SLOW_JOIN: SLOW_JOIN_SECONDS,
     # These take one or two of the clients' default heartbeats.
     Event.EARLY_REBALANCE: 3.0,
@@ -22,7 +24,7 @@ _DELAYS: Final = {
 }
 """The seconds by which an event can delay the result of a correct application."""
 
-_EXCUSED: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE)
+_EXCUSED: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE, Event.LONG_OUTAGE)
 """A stall exists to expose short waits, and the broker itself sees them in the other events."""
 
 
@@ -32,7 +34,13 @@ def describe(run: str, seconds: float | None) -> str:
     delay = _DELAYS.get(event, 0.0)
     if not seconds or seconds > delay:
         return ""
-    return f"A test waits {seconds:.2g} s, but {event} takes {delay:g} s. Wait for up to 15 s"
+    problem = f"A test waits {seconds:.2g} s, but {event} takes {delay:g} s"
+    return f"{problem}. Wait for up to {patience(event)} s"
+
+
+def patience(event: Event) -> int:
+    """Return the seconds for which a test should wait for its result under an event."""
+    return 120 if event is Event.LONG_OUTAGE else 15
 
 
 def excuse(run: str, seconds: float | None) -> str:

@@ -1,17 +1,19 @@
 """One run of a test command, on a broker of its own."""
 
 import re
+import threading
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 from uuid import uuid4
 
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
+from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers.report import as_text
-from kavka.testing.chaos.plan import SWEEP_SEED, Selection
+from kavka.testing.chaos.plan import Selection
 from kavka.testing.control import Control
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.fixtures.broker import Kavka
@@ -35,6 +37,7 @@ class Result(NamedTuple):
     outcomes: Sequence[ChaosOutcome]  # one more for each reset of the broker
     broker_report: str
     has_clients: bool
+    limit: float = 0.0  # the seconds that it was allowed in the end
 
     @property
     def occasions(self) -> Mapping[str, int]:
@@ -45,11 +48,23 @@ class Result(NamedTuple):
         return most
 
     @property
+    def subjects(self) -> int:
+        """The number of topics or groups that can have had an event in turn."""
+        return sum(each.subjects for each in self.outcomes)
+
+    @property
     def untried(self) -> Mapping[str, str]:
-        """The advice on an event, unless it was tried between any two resets."""
-        was_tried = any(each.events and not each.untried for each in self.outcomes)
-        advice = {event: text for each in self.outcomes for event, text in each.untried.items()}
-        return {} if was_tried else advice
+        """The advice on each event that has missed a client between any two resets."""
+        return {event: text for each in self.outcomes for event, text in each.untried.items()}
+
+
+class Conditions(NamedTuple):
+    """The chaos of one run, and what ends the run early."""
+
+    seed: int
+    selection: Selection
+    limit: Callable[[int], float]  # in seconds, given the subjects so far
+    aborted: threading.Event
 
 
 class Launcher(NamedTuple):
@@ -60,21 +75,24 @@ class Launcher(NamedTuple):
     variables: Mapping[str, str]  # added to it; like the command, they can have placeholders
     settings: Mapping[str, str]
 
-    def run(self, selection: Selection, output: Path, seconds: float) -> Result:
+    def run(self, conditions: Conditions, output: Path) -> Result:
         """Run the command under the selected events. Raises ConfigError and StartupError."""
         with Kavka(self.settings) as broker:
-            chaos = _Chaos(broker.control, selection)
+            chaos = _Chaos(broker.control, conditions.seed, conditions.selection)
             chaos.start()
             with closing(ControlServer(broker.control, chaos.reset)) as server:
                 addresses = {"bootstrap_servers": broker.bootstrap_servers, "control": server.url}
                 if self.settings.get(SCHEMA_REGISTRY_SETTING):
                     addresses["schema_registry_url"] = broker.schema_registry_url
                 command = [_filled(each, addresses) for each in self.command]
-                start = real_monotonic()
-                status = supervisor.run(command, self._environment(addresses), output, seconds)
-                duration = real_monotonic() - start
+                watch = _Watch(conditions, chaos)
+                environment = self._environment(addresses)
+                status = supervisor.run(command, environment, output, watch.must_stop)
+                duration = watch.elapsed()
             chaos.observe()
-        return Result(status, duration, output, chaos.outcomes, chaos.report, chaos.has_clients)
+        return Result(
+            status, duration, output, chaos.outcomes, chaos.report, chaos.has_clients, watch.limit
+        )
 
     def _environment(self, addresses: Mapping[str, str]) -> dict[str, str]:
         environment = dict(self.inherited)
@@ -94,15 +112,16 @@ def _filled(text: str, addresses: Mapping[str, str]) -> str:
 class _Chaos:
     """The chaos of a run, which starts again whenever a test resets the broker."""
 
-    def __init__(self, control: Control, selection: Selection) -> None:
+    def __init__(self, control: Control, seed: int, selection: Selection) -> None:
         self.outcomes: list[ChaosOutcome] = []
         self.report = ""  # the broker's latest state after an event
         self.has_clients = False
         self._control = control
+        self._seed = seed
         self._selection = selection
 
     def start(self) -> None:
-        self._control.start_chaos(SWEEP_SEED, **self._selection._asdict())
+        self._control.start_chaos(self._seed, **self._selection._asdict())
 
     def observe(self) -> None:
         outcome = self._control.chaos_outcome()
@@ -117,3 +136,27 @@ class _Chaos:
         self.observe()
         self._control.reset()
         self.start()
+
+    def subjects(self) -> int:
+        outcomes = list(self.outcomes)
+        with suppress(KafkaError, TimeoutError):  # a test may be stopping the broker
+            outcomes.append(self._control.chaos_outcome())
+        return sum(each.subjects for each in outcomes)
+
+
+class _Watch:
+    """The time limit of a run, which grows as the command reaches more topics and groups."""
+
+    def __init__(self, conditions: Conditions, chaos: _Chaos) -> None:
+        self.limit = conditions.limit(0)
+        self._conditions = conditions
+        self._chaos = chaos
+        self._start = real_monotonic()
+
+    def elapsed(self) -> float:
+        return real_monotonic() - self._start
+
+    def must_stop(self) -> bool:
+        if self.elapsed() > self.limit:
+            self.limit = self._conditions.limit(self._chaos.subjects())
+        return self.elapsed() > self.limit or self._conditions.aborted.is_set()

@@ -1,22 +1,32 @@
 """The course of a command's sweep: the undisturbed run, the runs under events, and the report."""
 
-from collections.abc import Callable
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Final
 
-from kavka.testing.chaos.plan import Event, Selection
-from kavka.testing.sweep.findings import UNCONFIRMED, Finding
+from kavka.testing.chaos.plan import SWEEP_SEED, Event, Selection
+from kavka.testing.sweep.attempts import PLAIN, Attempt, Coverage, Run
+from kavka.testing.sweep.findings import Finding
 from kavka.testing.sweep.report import OptionNames, conclusion
-from kavka.testing.sweep.runs import Attempt, Summary, Sweep
+from kavka.testing.sweep.runs import Summary, Sweep
 from kavka.testing.sweep_command import output, verdicts
-from kavka.testing.sweep_command.launcher import Launcher, Result
+from kavka.testing.sweep_command.jobs import side_by_side
+from kavka.testing.sweep_command.launcher import Conditions, Launcher, Result
 
 _NAMES: Final = OptionNames("--events", "--accept")
 _NO_CLIENT: Final = (
     "No {} read or wrote records on the sweep's broker. The tests must connect to "
     "$KAVKA_BOOTSTRAP_SERVER, or to the address that --env or --port gives them, instead of "
     "starting a broker. They must be neither skipped nor cached: for Gradle, add --rerun"
+)
+_FAILS_NOW: Final = (
+    "The command now fails undisturbed too. It is flaky, or depends on what an earlier run has "
+    "left in files or databases"
 )
 
 
@@ -33,10 +43,10 @@ class Session:
         rules: Sweep,
         selection: Selection,
         folder: Path,
-        repeat: Callable[[str], str],
+        repeat: Callable[..., str],
         show: Callable[[str], None],
     ) -> None:
-        """Prepare a sweep. ``repeat`` returns the command line that repeats a run."""
+        """Prepare a sweep. ``repeat`` returns its command line with other options."""
         self._launcher = launcher
         self._rules = rules
         self._selection = selection
@@ -44,9 +54,9 @@ class Session:
         self._repeat = repeat
         self._show = show
         self._numbers = count(1)
-        self._impatient_runs: set[str] = set()
+        self._aborted = threading.Event()
 
-    def sweep(self) -> bool:
+    def sweep(self, jobs: int) -> bool:
         """Make all runs, and return whether there is a new finding. Raises SweepError."""
         undisturbed = self._run_undisturbed("The command fails undisturbed")
         summary = Summary(output.WHOLE_COMMAND)
@@ -55,42 +65,65 @@ class Session:
         if not runs:
             raise SweepError("The command has no occasion for a selected event")
 
-        limit = self._rules.limit(undisturbed.seconds)
-        reports: dict[Finding, str] = {}
-        for finding, report in self._rules.new_findings(
-            summary, runs, lambda run: self._attempt(run, limit), self._show
-        ):
-            if not reports:
-                self._run_undisturbed(
-                    "The command now fails undisturbed too. It is flaky, or depends on what an "
-                    "earlier run has left in files or databases"
-                )
-            reports[finding] = report
-
+        reports = self._make_runs(summary, runs, undisturbed, jobs)
         for report in dict.fromkeys(reports.values()):
             self._show(f"\n{report}")
         self._show("")
-        for line in conclusion([summary], self._rules.accepted, _NAMES, unit="command"):
+        omissions = self._later_occasions(runs, undisturbed.occasions)
+        for line in conclusion([summary], self._rules.accepted, _NAMES, omissions, "command"):
             self._show(line)
         self._require_conclusive(summary)
         return bool(reports)
 
+    def _make_runs(
+        self, summary: Summary, runs: Sequence[str], undisturbed: Result, jobs: int
+    ) -> dict[Finding, str]:
+        """Make the runs under events, and return the report of each new finding."""
+        attempt = partial(self._attempt, undisturbed)
+        trial = partial(self._rules.trial, attempt=attempt)
+        early_runs = runs if jobs > 1 else ()
+        reports: dict[Finding, str] = {}
+        with closing(side_by_side(jobs, early_runs, trial, self._aborted.set)) as concurrent:
+            findings = self._rules.new_findings(summary, runs, attempt, self._show, concurrent)
+            for finding, report in findings:
+                if not reports:
+                    self._run_undisturbed(_FAILS_NOW)
+                reports[finding] = report
+        return reports
+
+    def _later_occasions(self, runs: Sequence[str], occasions: Mapping[str, int]) -> Iterator[str]:
+        """Count the occasions beyond the sweep's depth, and give the command that tries them."""
+        depth = max(occasions.values(), default=0)
+        all_runs = self._selection.single_runs(occasions, depth)
+        possible = Counter(str(Run(each).event) for each in all_runs)
+        made = Counter(str(Run(each).event) for each in runs)
+        if not (events := list(possible - made)):
+            return
+        counts = ", ".join(f"{each} {made[each]} of {possible[each]}" for each in events)
+        yield f"Tried only the first occasions: {counts}"
+        yield "  If tests share a topic or group, the later tests did not get these events."
+        options = (
+            f"--events={','.join(events)}",
+            f"--depth={max(map(possible.__getitem__, events))}",
+        )
+        total = sum(possible[each] for each in events)
+        yield f"  To try all, in {total} runs: {self._repeat(*options)}"
+
     def _require_conclusive(self, summary: Summary) -> None:
         # The short wait of one test must not let another test's bug pass.
-        unconfirmed = {each["run"] for each in summary.findings if each["status"] == UNCONFIRMED}
-        if runs := sorted(unconfirmed & self._impatient_runs):
+        if runs := sorted(set(summary.impatient_runs)):
             raise SweepError(
                 f"Cannot judge the failures after {', '.join(runs)}, because a test stopped "
                 "waiting too soon. Let the tests wait longer, or --exclude these events"
             )
-        if not any(summary.runs.values()):
+        if not summary.has_fired:
             raise SweepError("No event has reached the tests")
 
     def _run_undisturbed(self, complaint: str) -> Result:
         self._show("Running the command undisturbed")
         selection = self._selection._replace(exclude=tuple(map(str, Event)))
         limit = self._rules.undisturbed_limit()
-        result = self._run("undisturbed", selection, limit)
+        result = self._run("undisturbed", SWEEP_SEED, selection, lambda _: limit)
         if result.status != 0:
             self._show(_end_of_output(result))
             if result.status is None:
@@ -99,22 +132,31 @@ class Session:
         result.output.unlink()
         return result
 
-    def _attempt(self, run: str, limit: float) -> Attempt:
-        result = self._run(run, self._selection._replace(events=(run,)), limit)
-        failures = verdicts.judge(result, limit)
-        has_fired = any(each.events for each in result.outcomes)
-        report = f"{_end_of_output(result)}\n--- Broker after {run} ---\n{result.broker_report}"
-        if not failures:
-            result.output.unlink()
-        gave_up = verdicts.impatience(run, result, failures.values())
-        if failures and gave_up:
-            self._impatient_runs.add(run)
-        return Attempt(failures, has_fired, self._repeat(run), report, result.untried, gave_up)
+    def _attempt(self, undisturbed: Result, run: Run) -> Attempt:
+        def limit(subjects: int) -> float:
+            # An application that restarts for ever can have new groups for ever.
+            return self._rules.limit(run, undisturbed.seconds, min(subjects, undisturbed.subjects))
 
-    def _run(self, name: str, selection: Selection, limit: float) -> Result:
+        name = run.name if run.mode == PLAIN else f"{run.name}-{run.mode}"
+        result = self._run(name, run.seed, run.selection(self._selection), limit)
+        failures = verdicts.judge(result, result.limit)
+        has_fired = any(each.events for each in result.outcomes)
+        report = (
+            f"{_end_of_output(result)}\n--- Broker after {run.name} ---\n{result.broker_report}"
+        )
+        if not failures or self._aborted.is_set():
+            result.output.unlink()
+        gave_up = verdicts.impatience(run.name, result, failures.values())
+        command = self._repeat(f"--events={run.name}")
+        coverage = Coverage.of(result.outcomes)
+        return Attempt(failures, has_fired, command, report, result.untried, gave_up, coverage)
+
+    def _run(
+        self, name: str, seed: int, selection: Selection, limit: Callable[[int], float]
+    ) -> Result:
         """Run the command. Raises SweepError if it passes without using the broker."""
         path = self._folder / f"{next(self._numbers):02}-{name}.log"
-        result = self._launcher.run(selection, path, limit)
+        result = self._launcher.run(Conditions(seed, selection, limit, self._aborted), path)
         if result.status == 0 and not result.has_clients:
             self._show(_end_of_output(result))
             is_selective = selection.clients or selection.exclude_clients

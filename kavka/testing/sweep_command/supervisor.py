@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -26,9 +26,12 @@ SIGNAL_STATUS: Final = 128  # plus the signal's number
 
 
 def run(
-    command: Sequence[str], environment: Mapping[str, str], output: Path, seconds: float
+    command: Sequence[str],
+    environment: Mapping[str, str],
+    output: Path,
+    must_stop: Callable[[], bool],
 ) -> int | None:
-    """Run a command under a supervisor. Return its exit status, or None if it took too long."""
+    """Run a command under a supervisor. Return its exit status, or None if it had to stop."""
     with output.open("wb") as file:
         supervisor = subprocess.Popen(
             children.python_command(__name__, *command),
@@ -39,8 +42,9 @@ def run(
             start_new_session=True,
         )
     try:
-        return supervisor.wait(seconds)
-    except subprocess.TimeoutExpired:
+        while not must_stop():
+            with suppress(subprocess.TimeoutExpired):
+                return supervisor.wait(_POLL_SECONDS)
         return None
     finally:
         supervisor.communicate()  # closes its input, and waits

@@ -23,13 +23,16 @@ def judge(result: Result, limit: float) -> dict[str, Verdict]:
     if any(each.lost or each.unacknowledged for each in result.outcomes):
         return {}  # the right reaction to a write that has failed for good
 
-    messages = output.failed_tests(output.read(result.output)) or {WHOLE_COMMAND: ""}
+    text = output.read(result.output)
+    named = output.failed_tests(text)
+    messages = (output.command_failures(text) | named) or {WHOLE_COMMAND: ""}
     verdicts = {}
     for test, message in messages.items():
         signature = f"{test}\n{message}" if message else ""
         symptom = message or f"The command ended with status {result.status}"
         kind = CRASH if output.is_crash(message) else FAILED
-        verdicts[test] = Verdict(kind, symptom, signature, cause)
+        alias = "" if test in named else WHOLE_COMMAND
+        verdicts[test] = Verdict(kind, symptom, signature, cause, alias)
     return verdicts
 
 

@@ -1,0 +1,74 @@
+"""One run of a test or a command under an event: its kind, and its result."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Final, NamedTuple
+
+from kavka.testing.chaos.consequences import LOST
+from kavka.testing.chaos.plan import AIMING_SEED, SWEEP_SEED, Event, Selection, parse_event
+from kavka.testing.faults.fault_rules import ChaosOutcome
+from kavka.testing.sweep.findings import CRASH, Verdict
+
+PLAIN: Final = "plain"  # the event fires at its occasion, whoever meets it
+AIMED: Final = "aimed"  # records are held back, so that a consumer has work after the event
+CONTROL: Final = "control"  # records are held back in the same way, but the event does not fire
+
+
+class Run(NamedTuple):
+    """An event with its occasion, such as ``expel@2``, and the way in which it is caused."""
+
+    name: str
+    mode: str = PLAIN
+
+    @property
+    def event(self) -> Event:
+        """The event, without its occasion."""
+        return parse_event(self.name)[0]
+
+    @property
+    def seed(self) -> int:
+        """The seed under which the name has this mode's effect."""
+        return SWEEP_SEED if self.mode == PLAIN else AIMING_SEED
+
+    def selection(self, clients: Selection) -> Selection:
+        """Return the run's selection, with the clients of another."""
+        excluded = (str(self.event),) if self.mode == CONTROL else ()
+        return clients._replace(events=(self.name,), exclude=excluded)
+
+
+class Coverage(NamedTuple):
+    """The clients for which a run has tried its event, and those for which it has not."""
+
+    tried: Sequence[str] = ()
+    missed: Sequence[str] = ()
+    can_be_aimed: bool = False
+
+    @classmethod
+    def of(cls, outcomes: Iterable[ChaosOutcome]) -> "Coverage":
+        """Combine the outcomes of several brokers, or of the periods between resets."""
+        outcomes = list(outcomes)
+        return cls(
+            [name for each in outcomes for name in each.tried],
+            [name for each in outcomes for name in each.missed],
+            any(each.can_be_aimed for each in outcomes),
+        )
+
+
+class Attempt(NamedTuple):
+    """The result of running a test or a command once under an event."""
+
+    failures: Mapping[str, Verdict]  # by test
+    has_fired: bool
+    command: str  # repeats the run
+    report: str
+    untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
+    gave_up: str = ""
+    coverage: Coverage = Coverage()
+
+    def was_impatient(self, test: str) -> bool:
+        """Return whether a test may have failed only because it did not wait for its records."""
+        verdict = self.failures.get(test)
+        return bool(self.gave_up and verdict and verdict.kind not in (CRASH, LOST))
+
+    def blames_event(self, test: str) -> bool:
+        """Return whether a test has failed in a way for which the event can be the cause."""
+        return self.has_fired and test in self.failures and not self.was_impatient(test)
