@@ -178,6 +178,7 @@ EXPECTED = {
         },
         not_run={"mkdir -p orders": "needs an SSH server"},
     ),
+    "docs/chaos.md": Expected(not_run={"kavka sweep": "needs a Spring project"}),
     "docs/testing.md": Expected(TUTORIAL),
     "docs/tutorial.md": Expected(
         TUTORIAL,
