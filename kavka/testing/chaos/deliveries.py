@@ -103,20 +103,23 @@ class Deliveries:
     def _is_withheld(self, request: ClientRequest, target: Target) -> bool:
         if self._reserve.withholds(request, target):
             return True
-        now, until = real_monotonic(), self._withheld_until
-        if (
-            target not in until
-            and 0 < self._occasions.count("late", target.topic) <= LATE_PARTITIONS_MAX
-        ):
-            seconds = self._plan.lateness[self.partitions_read % LATE_PARTITIONS_MAX]
-            self.partitions_read += 1
-            until[target] = now + seconds
-            if seconds:
-                self._note(Event.LATE_PARTITIONS, request, target, seconds)
+        until = self._withheld_until
+        if target not in until:
+            self._plan_lateness(request, target)
+        now = real_monotonic()
         if now < until.get(Target(topic=target.topic), 0.0):
             self._note(Event.STALL, request, f"topic {target.topic!r}")
             return True
         return now < until.get(target, 0.0) or self._rebalances.withholds(request, target)
+
+    def _plan_lateness(self, request: ClientRequest, target: Target) -> None:
+        if not 0 < self._occasions.count("late", target.topic) <= LATE_PARTITIONS_MAX:
+            return
+        seconds = self._plan.lateness[self.partitions_read % LATE_PARTITIONS_MAX]
+        self.partitions_read += 1
+        self._withheld_until[target] = real_monotonic() + seconds
+        if seconds:
+            self._note(Event.LATE_PARTITIONS, request, target, seconds)
 
     def _shorten(self, request: ClientRequest, target: Target, data: Any) -> bool:
         count = self._plan.fetch_records

@@ -43,7 +43,7 @@ from kavka.testing.chaos.request_faults import FAULTS, RequestFaults
 from kavka.testing.chaos.reserve import Reserve
 from kavka.testing.chaos.sessions import AbandonedSessions
 from kavka.testing.chaos.topic_history import TopicHistory
-from kavka.testing.faults.fault_rules import DISCONNECT, ERROR, ChaosOutcome, ChaosState, Rule
+from kavka.testing.faults.fault_rules import DISCONNECT, ERROR, ChaosOutcome, ChaosState, Plan, Rule
 from kavka.testing.messages.starting_points import StartingPoints
 from kavka.testing.messages.targets import ClientRequest, Target
 from kavka.testing.records import EncodedRecord
@@ -256,16 +256,19 @@ class ChaosRun:
             if request.api in ("OffsetCommit", "TxnOffsetCommit") and request.targets:
                 self._reserve.after_commit(request.body.group_id)
             if request.api == "Produce" and request.targets:
-                if event and plan and plan.action in (ERROR, DISCONNECT):
-                    inputs = self._consequences.inputs()
-                    self._losses.on_rejection(event, request, plan.topic, until, inputs)
-                else:
-                    self._losses.on_write(request, event)
-                    for each in request.targets:
-                        request.broker.loop.call_soon(
-                            self._history.after_write, request.broker, each
-                        )
+                self._follow_write(request, event, plan, until)
             return plan and Rule(0, plan)
+
+    def _follow_write(
+        self, request: ClientRequest, event: Event | None, plan: Plan | None, until: float
+    ) -> None:
+        if event and plan and plan.action in (ERROR, DISCONNECT):
+            inputs = self._consequences.inputs()
+            self._losses.on_rejection(event, request, plan.topic, until, inputs)
+            return
+        self._losses.on_write(request, event)
+        for each in request.targets:
+            request.broker.loop.call_soon(self._history.after_write, request.broker, each)
 
     def editor(self, request: ClientRequest) -> Callable[[Any], None] | None:
         """Return a function that must change the response to a request, if there is one."""
@@ -289,10 +292,8 @@ class ChaosRun:
                 return self._faults.fault(request, [f"producer {request.body.transactional_id!r}"])
             case "OffsetCommit" | "TxnOffsetCommit" if request.targets:
                 subject = group_name(request.body.group_id)
-                if not (
-                    request.body.member_id
-                    and self._occasions.is_due(Event.EXPEL_AT_COMMIT, subject)
-                ):
+                is_member = bool(request.body.member_id)
+                if not (is_member and self._occasions.is_due(Event.EXPEL_AT_COMMIT, subject)):
                     return self._faults.fault(request, [subject])
                 self._rebalances.disturb(Event.EXPEL_AT_COMMIT, request)
             case (

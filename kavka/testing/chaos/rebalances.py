@@ -160,10 +160,8 @@ class Rebalances:
     def _await_restart(self, name: str, group: Group) -> None:
         """Plan another early rebalance, since only a later start has any state to restore."""
         group.event, group.paused_until = None, 0.0
-        if (
-            Event.EARLY_REBALANCE in group.had
-            and self._occasions.count("starts", name) >= _STARTS_MAX
-        ):
+        was_disturbed = Event.EARLY_REBALANCE in group.had
+        if was_disturbed and self._occasions.count("starts", name) >= _STARTS_MAX:
             return
         group.had.discard(Event.EARLY_REBALANCE)
         clients = {client for client, _ in group.readers}

@@ -23,7 +23,7 @@ from kavka.testing.plugin import hooks, sweep_brokers, verdicts
 from kavka.testing.plugin.sweep_chaos import RunChaos
 from kavka.testing.plugin.sweep_children import Children
 from kavka.testing.plugin.sweep_process import EXIT_SECONDS, JOB_FILE, RESULT_FILE, Job, Result
-from kavka.testing.sweep.attempts import Coverage, Run
+from kavka.testing.sweep.attempts import AIMED, Coverage, Run
 
 _STDERR: Final = 2
 _FRAMES_SHOWN: Final = 12
@@ -118,7 +118,8 @@ class _Run:
         """Note whether duplicates can explain every failure of an ``assert`` statement."""
         place = _place_of(sys._getframe())
         is_upper_bound = op in ("==", "<=", "<")
-        is_surplus = is_upper_bound and verdicts.shows_surplus(left, right, self._job.run)
+        is_early = verdicts.repeats_early(self._job.run, self._job.mode == AIMED)
+        is_surplus = is_upper_bound and verdicts.shows_surplus(left, right, is_early)
         if place in self._failed_places:  # in an earlier subtest, and not only in a retry loop
             is_surplus &= self._is_surplus.get(place, False)
         self._is_surplus[place] = is_surplus
@@ -179,7 +180,9 @@ class _Run:
         tracebacks = ["".join(traceback.format_exception(each)) for each in self._thread_errors]
         surplus_places = [place for place, is_so in self._is_surplus.copy().items() if is_so]
         result = Result(
-            verdicts.judge(outcome, errors, surplus_places, self._log.lines),
+            verdicts.judge(
+                outcome, errors, surplus_places, self._log.lines, self._job.mode == AIMED
+            ),
             "\n".join(tracebacks + self._report + self._chaos.ended_reports),
             needs_sweep or self._chaos.exceeds_options,
             has_fired=bool(outcome.events) or not outcomes,  # a stopped broker cannot tell

@@ -76,12 +76,14 @@ def judge(
     errors: Sequence[BaseException],
     surplus_places: Container[str] = (),
     logged: Sequence[str] = (),
+    is_aimed: bool = False,
 ) -> Verdict | None:
     """Return what went wrong in a run, if anything. The first case that applies decides.
 
     ``errors`` is empty if the test passed. ``surplus_places`` has the :func:`place` of each
     ``assert`` statement whose comparison :func:`shows_surplus`. ``logged`` has the errors that
-    were logged in this run, but not in the undisturbed one.
+    were logged in this run, but not in the undisturbed one. ``is_aimed`` says how the event was
+    caused.
     """
     if problem := unnoticed_loss(outcome, errors):
         return Verdict(LOST, problem, _without_numbers(problem), "Check each write's result")
@@ -95,7 +97,8 @@ def judge(
     seen = outcome.consequences
     # Subtests, threads and fixtures fail separately. A mild failure must not hide a serious one.
     crashes = list(filter(_is_crash, errors))
-    judged = [(_kind(each, outcome, surplus_places), each) for each in crashes or errors]
+    is_early = repeats_early(next(iter(outcome.events), None), is_aimed)
+    judged = [(_kind(each, outcome, surplus_places, is_early), each) for each in crashes or errors]
     kind, error = min(judged, key=lambda each: KINDS.index(each[0]))
     # Many events cause duplicates, which seldom explain a crash or a hang.
     relevant = (LOST, CLIENT_BUG) if kind in (CRASH, HANG) else KINDS
@@ -122,10 +125,11 @@ def _describe(kind: str, error: BaseException, cause: str, logged: Sequence[str]
     return Verdict(kind, symptom, "\n".join([signature(error), *evidence]), cause)
 
 
-def _kind(error: BaseException, outcome: ChaosOutcome, surplus_places: Container[str]) -> str:
+def _kind(
+    error: BaseException, outcome: ChaosOutcome, surplus_places: Container[str], is_early: bool
+) -> str:
     """Classify an error, given what the broker has seen."""
     seen = outcome.consequences
-    latest_event = next(iter(outcome.events), None)
     if _is_crash(error):
         return CRASH
     if LOST in seen:
@@ -134,7 +138,7 @@ def _kind(error: BaseException, outcome: ChaosOutcome, surplus_places: Container
         return CLIENT_BUG
     if _is_timeout(error):
         return HANG
-    if DUPLICATES in seen and _is_surplus(error, surplus_places, latest_event):
+    if DUPLICATES in seen and _is_surplus(error, surplus_places, is_early):
         return DUPLICATES
     return WRONG_RESULT
 
@@ -157,10 +161,15 @@ def unnoticed_loss(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> st
     return f"{outcome.lost}, but {outcome.ignored}"
 
 
-def shows_surplus(actual: Any, expected: Any, event: str | None = None) -> bool:
+def repeats_early(event: str | None, is_aimed: bool) -> bool:
+    """Return whether an event, such as ``expel@1``, repeats a first record ahead of the others."""
+    return event is not None and (is_aimed or parse_event(event)[0] in _REPEAT_EARLY)
+
+
+def shows_surplus(actual: Any, expected: Any, is_early: bool = False) -> bool:
     """Return whether repeated records can be the only difference between two values.
 
-    ``event`` names the run, as in ``expel`` or ``expel@1``.
+    ``is_early`` is the result of :func:`repeats_early`.
     """
     with suppress(Exception):  # the values are the user's, and may refuse a comparison
         if isinstance(actual, Mapping):
@@ -168,8 +177,7 @@ def shows_surplus(actual: Any, expected: Any, event: str | None = None) -> bool:
             has_same_keys = actual.keys() == expected.keys()
             return has_same_keys and all(shows_surplus(actual[k], expected[k]) for k in changed)
         if isinstance(actual, list | tuple):
-            repeats_early = event is not None and parse_event(event)[0] in _REPEAT_EARLY
-            if repeats_early and _is_filled_by_repeats(actual, expected):
+            if is_early and _is_filled_by_repeats(actual, expected):
                 return True
             lacks_none = all(each in actual for each in expected)
             has_no_others = all(each in expected for each in actual)
@@ -187,7 +195,7 @@ def _is_filled_by_repeats(actual: Sequence[Any], expected: Sequence[Any]) -> boo
     return len(actual) == len(expected) and has_repeats and is_beginning
 
 
-def _is_surplus(error: BaseException, surplus_places: Container[str], event: str | None) -> bool:
+def _is_surplus(error: BaseException, surplus_places: Container[str], is_early: bool) -> bool:
     """Return whether a check has failed because it found more than it expected."""
     if isinstance(error, ValueError):
         return "too many values to unpack" in str(error)
@@ -195,7 +203,7 @@ def _is_surplus(error: BaseException, surplus_places: Container[str], event: str
     for frame, _ in frames:
         if frame.f_code.co_qualname in _UNITTEST_COMPARISONS:
             _, actual, expected = map(frame.f_locals.get, frame.f_code.co_varnames[:3])
-            return shows_surplus(actual, expected, event)
+            return shows_surplus(actual, expected, is_early)
     return place(frames) in surplus_places
 
 

@@ -7,7 +7,15 @@ from typing import Final, NamedTuple, TypeAlias
 
 from kavka.testing.chaos.plan import ALL, Event, Selection, parse_event
 from kavka.testing.sweep.attempts import AIMED, CONTROL, Attempt, Run
-from kavka.testing.sweep.findings import ACCEPTED, CRASH, NEW, UNCONFIRMED, Acceptance, Finding
+from kavka.testing.sweep.findings import (
+    ACCEPTED,
+    CRASH,
+    NEW,
+    UNCONFIRMED,
+    Acceptance,
+    Finding,
+    Verdict,
+)
 from kavka.testing.sweep.progress import Progress
 from kavka.testing.sweep.short_waits import patience
 
@@ -156,9 +164,7 @@ class Sweep(NamedTuple):
         control = attempt(run._replace(mode=CONTROL)).failures
         failures = dict(aimed.failures)
         for each in suspects:
-            in_control = control.get(each.test)
-            crashes_only_with_event = each.kind == CRASH and in_control and in_control.kind != CRASH
-            if aimed.was_impatient(each.test) or (in_control and not crashes_only_with_event):
+            if aimed.was_impatient(each.test) or _explains(control.get(each.test), each):
                 del failures[each.test]
         if failures == aimed.failures:
             return aimed
@@ -188,6 +194,13 @@ class Sweep(NamedTuple):
                 cause = ". ".join(filter(None, (first.gave_up, finding.cause)))
                 finding = finding._replace(cause=cause)
             yield finding._replace(status=UNCONFIRMED)
+
+
+def _explains(control: Verdict | None, finding: Finding) -> bool:
+    """Return whether a test's failure in the control run accounts for its failure in the event."""
+    if control is None:
+        return False
+    return finding.kind != CRASH or control.kind == CRASH  # no timeout explains a crash
 
 
 def _note_reach(summary: Summary, run: Run, attempt: Attempt) -> str:
