@@ -35,6 +35,7 @@ class _Choices(NamedTuple):
     events: tuple[str, ...]
     exclude: tuple[str, ...]
     depth: int
+    jobs: int
     accept: tuple[str, ...]
     accept_file: Path | None
 
@@ -140,7 +141,7 @@ class _SweepCommand(click.Command):
     "--schema-registry", is_flag=True, help="Serve a schema registry at $KAVKA_SCHEMA_REGISTRY_URL."
 )
 @grouped_options(choices=_Choices, conditions=_Conditions)
-def sweep(command: tuple[str, ...], jobs: int, choices: _Choices, conditions: _Conditions) -> int:
+def sweep(command: tuple[str, ...], choices: _Choices, conditions: _Conditions) -> int:
     """Find the events of a healthy Kafka that break your tests.
 
     Runs a test command undisturbed, and then once for each event, such as a rebalance or a lost
@@ -161,7 +162,7 @@ def sweep(command: tuple[str, ...], jobs: int, choices: _Choices, conditions: _C
         selection = _selection(choices, conditions)
         rules = _rules(choices, conditions.timeout)
         launcher = _launcher(command, conditions)
-        if jobs > 1 and conditions.port is not None:
+        if choices.jobs > 1 and conditions.port is not None:
             raise ValueError("--jobs cannot be used with --port, as each run has its own broker")
     except ValueError as error:
         raise click.UsageError(str(error)) from None
@@ -174,7 +175,7 @@ def sweep(command: tuple[str, ...], jobs: int, choices: _Choices, conditions: _C
     try:
         with _interruptible(), _output_folder() as folder:
             session = Session(launcher, rules, selection, folder, repeat, click.echo)
-            return int(session.sweep(jobs))
+            return int(session.sweep())
     except (StartupError, SweepError) as error:
         raise click.ClickException(str(error)) from None
 
@@ -198,7 +199,7 @@ def _rules(choices: _Choices, timeout: float | None) -> "Sweep":
         for line in map(str.strip, decode(file.read_bytes()).splitlines()):
             if line and not line.startswith("#"):
                 accepted.append(Acceptance.parse(line, str(file)))
-    return Sweep(choices.depth, timeout, accepted)
+    return Sweep(choices.depth, timeout, accepted, choices.jobs)
 
 
 def _launcher(command: Sequence[str], conditions: _Conditions) -> "Launcher":

@@ -56,6 +56,7 @@ class Sweep(NamedTuple):
     depth: int
     timeout: float | None
     accepted: Sequence[Acceptance]
+    jobs: int = 1
 
     def undisturbed_limit(self) -> float:
         """Return the seconds that the undisturbed run may take."""
@@ -109,7 +110,7 @@ class Sweep(NamedTuple):
 
         ``concurrent`` has trials that ran side by side. Each that has failed is made again alone.
         """
-        progress = Progress(len(runs))
+        progress = Progress(len(runs), self.jobs)
 
         def conclude(name: str, trial: Trial) -> Iterator[tuple[Finding, str]]:
             reports, result = self._judge(summary, trial, attempt)

@@ -56,7 +56,7 @@ class Session:
         self._numbers = count(1)
         self._aborted = threading.Event()
 
-    def sweep(self, jobs: int) -> bool:
+    def sweep(self) -> bool:
         """Make all runs, and return whether there is a new finding. Raises SweepError."""
         undisturbed = self._run_undisturbed("The command fails undisturbed")
         summary = Summary(output.WHOLE_COMMAND)
@@ -65,7 +65,7 @@ class Session:
         if not runs:
             raise SweepError("The command has no occasion for a selected event")
 
-        reports = self._make_runs(summary, runs, undisturbed, jobs)
+        reports = self._make_runs(summary, runs, undisturbed)
         for report in dict.fromkeys(reports.values()):
             self._show(f"\n{report}")
         self._show("")
@@ -76,11 +76,12 @@ class Session:
         return bool(reports)
 
     def _make_runs(
-        self, summary: Summary, runs: Sequence[str], undisturbed: Result, jobs: int
+        self, summary: Summary, runs: Sequence[str], undisturbed: Result
     ) -> dict[Finding, str]:
         """Make the runs under events, and return the report of each new finding."""
         attempt = partial(self._attempt, undisturbed)
         trial = partial(self._rules.trial, attempt=attempt)
+        jobs = self._rules.jobs
         early_runs = runs if jobs > 1 else ()
         reports: dict[Finding, str] = {}
         with closing(side_by_side(jobs, early_runs, trial, self._aborted.set)) as concurrent:
@@ -102,12 +103,9 @@ class Session:
         counts = ", ".join(f"{each} {made[each]} of {possible[each]}" for each in events)
         yield f"Tried only the first occasions: {counts}"
         yield "  If tests share a topic or group, the later tests did not get these events."
-        options = (
-            f"--events={','.join(events)}",
-            f"--depth={max(map(possible.__getitem__, events))}",
-        )
-        total = sum(possible[each] for each in events)
-        yield f"  To try all, in {total} runs: {self._repeat(*options)}"
+        needed = [possible[each] for each in events]
+        command = self._repeat(f"--events={','.join(events)}", f"--depth={max(needed)}")
+        yield f"  To try all, in {sum(needed)} runs: {command}"
 
     def _require_conclusive(self, summary: Summary) -> None:
         # The short wait of one test must not let another test's bug pass.
