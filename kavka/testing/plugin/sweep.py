@@ -81,7 +81,8 @@ class _Sweep:
         self._broker_tests: set[pytest.Item] = set()  # those during which one has started
         self._waiting: list[tuple[pytest.Item, list[pytest.TestReport]]] = []
         depth = config.option.kavka_chaos_depth or 1
-        self._rules = Sweep(depth, config.option.kavka_chaos_timeout, accepted)
+        timeout = config.option.kavka_chaos_timeout
+        self._rules = Sweep(depth, timeout, accepted, estimates_time=False)
 
     def pytest_runtest_protocol(self, item: pytest.Item, nextitem: pytest.Item | None) -> bool:
         """Run a test as usual. If it is to be swept, hold its reports back."""

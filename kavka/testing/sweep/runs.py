@@ -57,6 +57,7 @@ class Sweep(NamedTuple):
     timeout: float | None
     accepted: Sequence[Acceptance]
     jobs: int = 1
+    estimates_time: bool = True  # off if the runs are those of one test among others
 
     def undisturbed_limit(self) -> float:
         """Return the seconds that the undisturbed run may take."""
@@ -115,7 +116,8 @@ class Sweep(NamedTuple):
         def conclude(name: str, trial: Trial) -> Iterator[tuple[Finding, str]]:
             reports, result = self._judge(summary, trial, attempt)
             left = progress.step()
-            show(f"[{progress.done}/{progress.total}] {name}: {result}" + (left and f" ({left})"))
+            line = f"[{progress.done}/{progress.total}] {name}: {result}"
+            show(f"{line} ({left})" if left and self.estimates_time else line)
             yield from (each for each in reports.items() if each[0].status == NEW)
 
         remaining = list(runs)
