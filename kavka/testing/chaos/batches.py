@@ -24,7 +24,7 @@ def count_records(data: Any, offset: int) -> int:
     return sum(
         min(header.records_count, header.next_offset - offset)
         for _, header in headers(data)
-        if not header.is_control
+        if not header.is_control and header.next_offset > offset
     )
 
 

@@ -20,7 +20,6 @@ from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import operations
 from kavka.testing.brokers.expelled import ExpelledMembers
 from kavka.testing.chaos.added_partitions import AddedPartitions
-from kavka.testing.chaos.batches import count_records
 from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences
 from kavka.testing.chaos.deliveries import Deliveries
 from kavka.testing.chaos.disruptions import Disruptions, Effect
@@ -311,8 +310,7 @@ class ChaosRun:
         for target, data in records.items():
             self._losses.on_delivery(target, request.fetch_offsets[target])
             self._consequences.on_delivery(request, target, data)
-            count = count_records(data, request.fetch_offsets[target])
-            self._reach.on_delivery(self._reach.consumers(request.client_id, [target]), count)
+            self._reach.on_delivery(request, target, data)
         for topic in {each.topic for each in records}:
             if topic and self._partitions.is_due(topic):
                 for controller in self._brokers()[:1]:

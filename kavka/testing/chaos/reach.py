@@ -1,17 +1,19 @@
 """The rule that says whether an event was tried: it reached a client that had work afterwards.
 
-A producer always has, because its write is still open. A consumer has if it gets more records, or
+A producer always has, because its write is still open. A consumer has if it gets new records, or
 commits beyond the commit that met the event, before it leaves its group.
 """
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from kavka.testing.chaos.batches import count_records, headers
 from kavka.testing.chaos.occasions import SUBJECTS_MAX
 from kavka.testing.chaos.plan import AT_COMMIT, OUTAGES, Event
 from kavka.testing.messages.targets import ClientRequest, Target
 
+_PARTITIONS_MAX: Final = 10_000
 _CLIENT: Final = "a client"  # any but a consumer
 _ALONE: Final = "a consumer of topic"
 _COMMIT_APIS: Final = ("OffsetCommit", "TxnOffsetCommit")
@@ -20,7 +22,7 @@ _SHARED: Final = (*OUTAGES, Event.NO_LEADER)
 """The events that a test's producer can use up before its consumer starts."""
 
 _NO_WORK: Final = (
-    "The consumer got no records after the event. Write more input after the first result, and "
+    "The consumer got no new records after the event. Write more input after the first result, and "
     "wait for its result too"
 )
 _LAST_COMMIT: Final = (
@@ -49,10 +51,11 @@ class Reach:
 
     def __init__(self) -> None:
         self.records: Counter[str] = Counter()
-        """The number of records that each consumer has received."""
+        """The number of different records that each consumer has received."""
         self._groups: dict[tuple[str, str | None], set[str]] = {}  # by client id and topic
         self._met: dict[str, dict[Event, bool]] = {}  # by consumer: whether work has followed
         self._open: dict[str, dict[Event, dict[Target, int]]] = {}  # with the commit's offsets
+        self._received_until: dict[tuple[str, Target], int] = {}  # by consumer and partition
         self._obstacles: dict[tuple[str, Event], str] = {}
 
     def add_reader(self, group: str, client_id: str, topic: str | None) -> None:
@@ -121,10 +124,22 @@ class Reach:
         if len(self._obstacles) < SUBJECTS_MAX:
             self._obstacles[consumer, event] = advice
 
-    def on_delivery(self, consumers: Iterable[str], records: int) -> None:
-        """Note that consumers have received records."""
-        for name in consumers if records else ():
-            if len(self.records) < SUBJECTS_MAX or name in self.records:
+    def on_delivery(self, request: ClientRequest, target: Target, data: Any) -> None:
+        """Note the records that a client gets from a partition.
+
+        Repeated records are no work, since the test may have its result from their first delivery.
+        """
+        end = max((header.next_offset for _, header in headers(data)), default=0)
+        for name in self.consumers(request.client_id, [target]):
+            start = max(request.fetch_offsets[target], self._received_until.get((name, target), 0))
+            records = count_records(data, start)
+            if not records:
+                continue
+            if (
+                len(self._received_until) < _PARTITIONS_MAX
+                or (name, target) in self._received_until
+            ):
+                self._received_until[name, target] = end
                 self.records[name] += records
             for event in self._open.pop(name, ()):
                 self._met[name][event] = True
