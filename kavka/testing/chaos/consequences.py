@@ -5,6 +5,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
 from kavka.testing.chaos.batches import headers
@@ -27,8 +28,6 @@ CLIENT_BUG: Final = "client-bug"
 _ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
 _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
-_LATEST: Final = -1  # the timestamp with which ListOffsets asks for the end offset
-_EARLIEST: Final = -2
 _DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, *OUTAGES)
 _LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
 
@@ -103,11 +102,11 @@ class _Reader:
 
     def skips_to(self, offset: int) -> bool:
         """Return whether the first fetch after a rebalance starts beyond unprocessed records."""
-        if self.lookups is None or _LATEST not in self.lookups:
+        if self.lookups is None or LATEST not in self.lookups:
             return False
-        starts_at_end = self.start < self.lookups[_LATEST] <= offset
+        starts_at_end = self.start < self.lookups[LATEST] <= offset
         # A client that asks for both ends wants watermarks, and may know its own position.
-        may_have_reset = _EARLIEST not in self.lookups
+        may_have_reset = EARLIEST not in self.lookups
         return starts_at_end and (may_have_reset or offset > self.sent_until)
 
 
@@ -291,9 +290,9 @@ class Consequences:
                 target = Target(None, topic.name, each.partition_index)
                 reader = self._readers.get((request.client_id, target))
                 log = leader_log(request.broker, target)
-                is_end = each.timestamp in (_EARLIEST, _LATEST)
+                is_end = each.timestamp in (EARLIEST, LATEST)
                 if reader and reader.lookups is not None and log is not None and is_end:
-                    is_latest = each.timestamp == _LATEST
+                    is_latest = each.timestamp == LATEST
                     offset = log.last_stable_offset if is_latest else log.log_start_offset
                     reader.lookups[each.timestamp] = offset
 

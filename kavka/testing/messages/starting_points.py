@@ -8,10 +8,10 @@ import threading
 from collections.abc import Iterable
 from typing import Final
 
+from kavka.protocol.messages.k02_list_offsets import EARLIEST
 from kavka.testing.messages.targets import ClientRequest, Target
 
 _ENTRIES_MAX: Final = 10_000
-_EARLIEST: Final = -2  # the timestamp with which ListOffsets asks for the start offset
 
 _Reader = tuple[str, str | None, int | None]  # a client id, a topic and a partition
 
@@ -42,7 +42,7 @@ class StartingPoints:
             for each in topic.partitions:
                 key = request.client_id, topic.name, each.partition_index
                 wanted_only_end = self._starts_at_end.get(key, True)
-                self._note(key, wanted_only_end and each.timestamp != _EARLIEST)
+                self._note(key, wanted_only_end and each.timestamp != EARLIEST)
 
     def _note(self, key: _Reader, starts_at_end: bool) -> None:
         if key in self._starts_at_end or len(self._starts_at_end) < _ENTRIES_MAX:
