@@ -105,19 +105,30 @@ class OffsetManager:
         """
         if not isinstance(group, ConsumerGroup) or commit.member_id not in group.data.members:
             return set()
-        held = group.data.members[commit.member_id].assignment_epochs
+        member = group.data.members[commit.member_id]
+        held = member.assignment_epochs
         doubtful = set()
         for partition, value in commit.offsets:
             if (self._topics.id_of(partition.topic), partition.partition) in held:
                 continue
-            # A recreated topic starts above its predecessor's epochs, so never at 0.
+            # Epoch 0 proves nothing: a fixture starts even a recreated topic there.
             has_read_new_topic = 0 < value.leader_epoch == self._topics.leader_epoch(*partition)
             if not has_read_new_topic:
                 doubtful.add(partition)
         if not doubtful:
             return doubtful
-        deleted = {(self._topics.former_name(each.topic_id), each.partition) for each in held}
-        return {each for each in doubtful if each in deleted}
+        deleted = {
+            (self._topics.former_name(each.topic_id), each.partition)
+            for each in held
+            if self._topics.is_deleted(each.topic_id)
+        }
+        # After a restart the name is unknown, and could be that of any subscribed topic.
+        return {
+            each
+            for each in doubtful
+            if each in deleted
+            or (each.topic in member.topics and (None, each.partition) in deleted)
+        }
 
     def _is_oversized(self, value: CommittedOffset) -> bool:
         longest = self._settings.max_offset_metadata_size

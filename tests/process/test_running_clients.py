@@ -11,7 +11,8 @@ from kavka.protocol.messages import k23_offset_for_leader_epoch as k23
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.runtime.clock import SystemClock
-from tests.support.broker_process import running_broker
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.cli import kavka
 from tests.support.stale_commit import commit_after_recreation
 from tests.support.wire import WireClient
 
@@ -101,6 +102,16 @@ def test_an_untrusted_producer_id_hides_no_other_in_its_log(broker):
 
 def test_a_recreated_topic_does_not_inherit_a_members_position(broker):
     assert commit_after_recreation(broker, "consumer") == {"kept": 1, "other": 1}
+
+
+@pytest.mark.long
+def test_a_restart_does_not_let_the_position_through(broker):
+    def restart():
+        broker.stop()
+        broker.start()
+        wait_for("the group", lambda: "g" in kavka(broker, "groups list").stdout.split())
+
+    assert commit_after_recreation(broker, "consumer", meanwhile=restart) == {"kept": 1, "other": 1}
 
 
 def test_a_member_that_has_read_the_recreated_topic_may_commit(broker):

@@ -1,5 +1,6 @@
 """A running librdkafka consumer that commits its position after its topic has been recreated."""
 
+from collections.abc import Callable
 from contextlib import closing
 
 from confluent_kafka import Consumer, TopicPartition
@@ -9,7 +10,7 @@ from tests.support.cli import HasAddress, kavka
 
 
 def commit_after_recreation(
-    broker: HasAddress, protocol: str, leader_epoch: int = -1
+    broker: HasAddress, protocol: str, leader_epoch: int = -1, meanwhile: Callable = lambda: None
 ) -> dict[str, int]:
     """Commit offset 1 of three topics, and return the stored offsets.
 
@@ -35,6 +36,7 @@ def commit_after_recreation(
         wait_for("the assignment", lambda: consumer.poll(0) or len(consumer.assignment()) == 2)
         assert kavka(broker, "topics delete recreated").returncode == 0
         create("recreated")
+        meanwhile()
         positions = [TopicPartition(each, 0, 1, leader_epoch=leader_epoch) for each in topics]
         results = consumer.commit(offsets=positions, asynchronous=False)
         assert not any(each.error for each in results), "Java would retry, and never go on"
