@@ -100,7 +100,8 @@ class ConnectionOptions(NamedTuple):
         file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
         values = (read_client_file(file, warn_once) if file else {}) | self.properties
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
-        if uses_sasl and "sasl.jaas.config" not in values:
+        # The image's login is no business of a file that names its mechanism only for librdkafka.
+        if uses_sasl and "sasl.mechanism" in values and "sasl.jaas.config" not in values:
             from kavka.config import images, variables
 
             if variables.kafka_env_enabled(os.environ):

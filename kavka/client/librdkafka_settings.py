@@ -16,10 +16,11 @@ from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_bytes, read_text
 
 TRANSLATED_LOGIN: Final = "sasl.login.is.translated"
-"""The private property that is set if the login comes from ``sasl.username``."""
+"""The private property that is set if the login needs one of librdkafka's settings."""
 
 _LOGIN: Final = "sasl.jaas.config"
 _TRUSTED: Final = "ssl.truststore.certificates"
+_KEY_STORES: Final = ("ssl.keystore.location", "ssl.keystore.key")
 _NAME_CHECK: Final = "ssl.endpoint.identification.algorithm"
 _REGISTRY: Final = "schema.registry."
 _UNSUPPORTED: Final = (
@@ -34,6 +35,7 @@ _UNSUPPORTED: Final = (
     "ssl.sigalgs.list",
 )
 _VERIFICATION: Final = "enable.ssl.certificate.verification"
+_PRIVATE_CAS_MAX: Final = 20  # a bundle of public CAs, such as certifi's, has over a hundred
 _FALSE: Final = ("false", "f", "0")
 
 _Warn = Callable[[str], None]
@@ -55,7 +57,7 @@ def as_java(values: Mapping[str, str], warn: _Warn) -> dict[str, str]:
 
 
 def _skips_name_check_with_own_ca(values: Mapping[str, str]) -> bool:
-    has_javas_settings = has_trust_store(values) or bool(values.get(_LOGIN))
+    has_javas_settings = has_trust_store(values) or bool(_first_set(values, _LOGIN, *_KEY_STORES))
     has_ca = bool(_first_set(values, "ssl.ca.pem", "ssl.ca.location"))
     return _skips_name_check(values) and has_ca and not has_javas_settings
 
@@ -91,7 +93,8 @@ def _tls(
             added |= translate(values)
         except _Unusable as error:
             ignore(str(error))
-    if _TRUSTED in added and not is_only_librdkafkas:
+    has_public_cas = added.get(_TRUSTED, "").count("BEGIN CERTIFICATE") > _PRIVATE_CAS_MAX
+    if _TRUSTED in added and (has_public_cas or not is_only_librdkafkas):
         added[ADDITIONAL_AUTHORITIES] = added.pop(_TRUSTED)
     if _skips_name_check(values):
         if _TRUSTED in added:
@@ -130,6 +133,7 @@ def _login(values: Mapping[str, str]) -> dict[str, str]:
         options = {"username": user, "password": password}
         entry = jaas.JaasEntry(jaas.LOGIN_MODULES[mechanism], "required", options)
         added[_LOGIN] = jaas.render(entry)
+    if added:
         added[TRANSLATED_LOGIN] = "true"
     return added
 
@@ -168,7 +172,7 @@ def _is_systems(location: str) -> bool:
 def _client_certificate(values: Mapping[str, str]) -> dict[str, str]:
     key_name = _first_set(values, "ssl.key.pem", "ssl.key.location")
     chain_name = _first_set(values, "ssl.certificate.pem", "ssl.certificate.location")
-    if _first_set(values, "ssl.keystore.location", "ssl.keystore.key"):
+    if _first_set(values, *_KEY_STORES):
         return {}
     if not key_name and not chain_name:
         return {}

@@ -4,6 +4,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import certifi
 import pytest
 
 from kavka.cli.connection import ConnectionOptions
@@ -309,6 +310,13 @@ def test_the_name_check_is_off_only_with_the_files_own_ca(write):
     assert is_checked("javas-login")
     assert is_checked("security.protocol=SSL")
     assert not is_checked("aiven-certificate")
+    assert is_checked("aiven-certificate", f"ssl.ca.location={certifi.where()}")
+
+
+def test_the_images_login_does_not_replace_librdkafkas(write, monkeypatch):
+    monkeypatch.setattr("kavka.config.variables.kafka_env_enabled", lambda _: True)
+    monkeypatch.setattr("kavka.config.images.client_login", lambda _: PLAIN.replace("app", "own"))
+    assert_works(consume(write("confluent"), option="--command-config"))
 
 
 def test_the_variable_wins_over_a_broker_list(broker, write, monkeypatch):
