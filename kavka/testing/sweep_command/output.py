@@ -37,8 +37,8 @@ _FAILURES: Final = (
 """The formats whose failures an accept line must name one by one."""
 
 _COMMAND_FAILURES: Final = (
-    # Vitest. Tests with equal errors share one message.
-    r"^ FAIL  (?P<test>\S.*)$(?=(\n FAIL  .*)*(?P<message>(\n\S.*){0,2}))",
+    # Vitest. Tests with equal errors share one message. In Jest, such a line has only a file.
+    r"^ FAIL  (?P<test>.+ (> .+|\[ .+ \]))$(?=(\n FAIL  .*)*(?P<message>(\n\S.*){0,2}))",
     r"^⎯+ (Unhandled Rejection|Uncaught Exception|Unhandled Error) ⎯+(?P<message>\n.*)",
     # The processes in which Maven and Gradle run the tests
     r"^\[ERROR\].* (?P<message>The forked VM terminated without properly saying goodbye)",
