@@ -34,7 +34,8 @@ STARTS_AT_END: Final = (
 )
 _GAVE_UP: Final = (
     "The test stopped waiting while a rebalance kept records from group {!r}. Wait for up to 15 s, "
-    "or lower heartbeat.interval.ms"
+    "or lower heartbeat.interval.ms. If the test did wait that long, its consumer has quit in the "
+    "rebalance"
 )
 
 
