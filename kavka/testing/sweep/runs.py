@@ -44,7 +44,7 @@ class Summary:
     obstacle: str = ""  # why the test was not swept
     runs: dict[str, bool] = field(default_factory=dict)  # whether each has tried its event
     advice: dict[str, str] = field(default_factory=dict)  # by an event that a client has missed
-    has_fired: bool = False  # in any run
+    has_reached_tests: bool = False  # with the event of any run
     impatient_runs: list[str] = field(default_factory=list)  # whose failures cannot be judged
     findings: list[dict[str, str]] = field(default_factory=list)
     optional_events: list[str] = field(default_factory=list)  # had an occasion, and were not tried
@@ -150,7 +150,7 @@ class Sweep(NamedTuple):
         for run, first in trial.items():
             if run.mode == AIMED:
                 first = self._without_side_effects(run, first, attempt)
-            summary.has_fired |= first.has_fired
+            summary.has_reached_tests |= _has_reached_tests(run, first)
             for each in self._confirm(summary, run, first, attempt):
                 findings[each.test, each.kind] = each, first.report
         reach = _note_reach(summary, run, first)
@@ -204,6 +204,13 @@ def _explains(control: Verdict | None, finding: Finding) -> bool:
     if control is None:
         return False
     return finding.kind != CRASH or control.kind == CRASH  # no timeout explains a crash
+
+
+def _has_reached_tests(run: Run, attempt: Attempt) -> bool:
+    """Return whether a client has met a run's event, even if it had no work afterwards."""
+    if run.event is Event.ADD_PARTITIONS and attempt.untried and not attempt.failures:
+        return bool(attempt.coverage.tried)  # no client meets a partition that stays empty
+    return attempt.has_fired
 
 
 def _note_reach(summary: Summary, run: Run, attempt: Attempt) -> str:

@@ -114,7 +114,7 @@ class Session:
                 f"Cannot judge the failures after {', '.join(runs)}, because a test stopped "
                 "waiting too soon. Let the tests wait longer, or --exclude these events"
             )
-        if not summary.has_fired:
+        if not summary.has_reached_tests:
             raise SweepError("No event has reached the tests")
 
     def _run_undisturbed(self, complaint: str) -> Result:
