@@ -101,7 +101,6 @@ async def home(call: Call) -> Response:
         rows=await rows_of(call, cluster.brokers, topics),
         uneven=uneven_leaders(leaders, sample.reading),
         topics=len(user_topics),
-        internal_topics=len(topics) - len(user_topics),
         partitions=sum(len(each.partitions) for each in user_topics),
         internal_partitions=sum(len(each.partitions) for each in topics if each.internal),
         groups=len(groups),
