@@ -20,8 +20,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import pytest
 
-from kavka.runtime.children import CONTEXT_ENV
-
 if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Names, Selection
     from kavka.testing.faults.fault_rules import ChaosOutcome
@@ -104,7 +102,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "kavka_chaos(enabled=True, seed=None, runs=1, events=(), exclude=(), clients=(), "
         "exclude_clients=()): run the test under Kavka's chaos, or never",
     )
-    if os.environ.get(CONTEXT_ENV):
+    if os.environ.get("KAVKA_CONTEXT"):  # CONTEXT_ENV would cost every session an import
         config.pluginmanager.import_plugin("kavka.testing.plugin.context_notice")
     if _selectors(config):
         _selection(config, _ChaosOptions())
