@@ -19,7 +19,7 @@ TRANSLATED = [language for language in LANGUAGES if language != ENGLISH]
 # Modules whose messages reach only the command line, the REST API, Prometheus or the log.
 NOT_ON_PAGES = {
     "__main__", "api/figures", "api/probes", "client/settings",
-    "client/properties", "client/topic_writer",
+    "client/properties", "client/topic_writer", "client/librdkafka_settings",
     "client/diagnostics/connectivity", "metrics/exposition", "metrics/jmx",
     "client/diagnostics/findings", "client/diagnostics/clocks", "http/libraries",
     "client/diagnostics/risks", "client/admin/replication_factor", "client/admin/waves",

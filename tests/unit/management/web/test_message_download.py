@@ -15,7 +15,7 @@ from kavka.management.web import message_download
 
 @pytest.mark.parametrize("format", ["csv", "jsonl"])
 def test_failures_are_written_to_the_file(monkeypatch: pytest.MonkeyPatch, format: str) -> None:
-    async def search_page(call: object, topic: str, query: SearchQuery) -> Page:
+    async def search_page(call: object, topic: str, query: SearchQuery, *_: object) -> Page:
         if query.cursor:
             raise Problem(429, "TOO_MANY_QUERIES", "Busy")
         record = FoundRecord(0, 0, 0, None, b"found", [])
