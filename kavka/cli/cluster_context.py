@@ -3,7 +3,7 @@
 import functools
 import os
 import re
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -101,9 +101,9 @@ class ClusterContext:
                 f"{CONTEXT_ENV} selects. For the other cluster, unset {CONTEXT_ENV} or use {option}"
             )
 
-    def warn_of_identities(self, names: Iterable[str]) -> None:
-        """Say which of these identities of an application are in the file, and left out."""
-        for name in filter(self._stored.get, names):
+    def warn_of_identity(self, name: str) -> None:
+        """Say that an identity of an application is left out, if the file has it."""
+        if self._stored.get(name):
             warn_once(
                 f"leaving out {name}={self._stored[name]} of {self.name}, because it belongs to "
                 f"the application. {_IDENTITIES[name]}"
@@ -145,10 +145,10 @@ def _store_password(name: str, user: str, password: str) -> str:
 
 
 def _read_client_file(path: str) -> dict[str, str]:
-    from kavka.client.client_file import BROKER_LIST, read_client_file
+    from kavka.client.client_file import read_client_file, servers_in
 
     values = read_client_file(path, warn_once, prefers_own_directory=True)
-    values["bootstrap.servers"] = values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
+    values["bootstrap.servers"] = servers_in(values)
     return values
 
 

@@ -129,10 +129,10 @@ class ConnectionOptions(NamedTuple):
 
     def names_brokers(self, settings: "ClientSettings") -> bool:
         """Return whether the user chose the brokers in ``settings``, or they are the default."""
-        from kavka.client.client_file import BROKER_LIST
+        from kavka.client.client_file import servers_in
 
-        in_properties = settings.values.get("bootstrap.servers") or settings.values.get(BROKER_LIST)
-        return bool(self.servers or in_properties or os.environ.get(BOOTSTRAP_SERVER_ENV))
+        named = self.servers or servers_in(settings.values)
+        return bool(named or os.environ.get(BOOTSTRAP_SERVER_ENV))
 
     def cluster_for_prompt(self) -> str:
         """Return the words that name the cluster in a prompt, if the command line does not."""
@@ -141,10 +141,10 @@ class ConnectionOptions(NamedTuple):
         warn_of_overridden_brokers(self.context)
         return sanitize(f" on {self.context.description}")
 
-    def warn_of_identities(self, *names: str) -> None:
-        """Say which of these properties the context has, but does not lend."""
-        if self.context:
-            self.context.warn_of_identities(each for each in names if each not in self.properties)
+    def warn_of_identity(self, name: str) -> None:
+        """Warn if the context has this property but does not lend it, and no option sets it."""
+        if self.context and name not in self.properties:
+            self.context.warn_of_identity(name)
 
     async def warn_of_variables(self, settings: "ClientSettings") -> None:
         """Name the brokers in ``settings`` if a variable suggests another cluster."""
@@ -206,7 +206,7 @@ def _overrides_variable(settings: "ClientSettings") -> bool:
 
 def warn_of_overridden_brokers(context: ClusterContext) -> None:
     """Warn if $KAVKA_CONTEXT wins over a variable with other brokers. Raises ConfigError."""
-    from kavka.client.client_file import BROKER_LIST, read_client_file
+    from kavka.client.client_file import read_client_file, servers_in
 
     own = context.values["bootstrap.servers"]
     named = os.environ.get(BOOTSTRAP_SERVER_ENV, "")
@@ -214,8 +214,7 @@ def warn_of_overridden_brokers(context: ClusterContext) -> None:
     file = os.environ.get(COMMAND_CONFIG_ENV)
     if file and not context.is_option:
         with suppress(ConfigError):
-            values = read_client_file(file, warn=lambda _: None)
-            named = values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
+            named = servers_in(read_client_file(file, warn=lambda _: None))
             context.warn_if_it_overrides(COMMAND_CONFIG_ENV, named, own, "--command-config")
 
 

@@ -51,6 +51,11 @@ def read_client_file(
     return values
 
 
+def servers_in(values: Mapping[str, str]) -> str:
+    """Return the brokers that client properties name in either dialect, or an empty text."""
+    return values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
+
+
 def _in_javas_syntax(text: str) -> str:
     """Escape the backslashes in librdkafka's passwords and paths, where they mean themselves."""
     text = text.replace("\r\n", "\n").replace("\r", "\n")

@@ -231,7 +231,7 @@ def consume(
             connection, {"client.id": name, "allow.auto.create.topics": "true"}
         )
     settings = connection.settings().values
-    connection.warn_of_identities("group.instance.id" if selection.group else "group.id")
+    connection.warn_of_identity("group.instance.id" if selection.group else "group.id")
     if sharing.share:
         _reject_group_configs(
             selection.from_beginning or "auto.offset.reset" in settings,

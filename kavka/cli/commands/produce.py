@@ -268,7 +268,7 @@ def produce(
     )
     if is_script():
         connection = with_defaults(connection, {"client.id": "console-producer"})
-    connection.warn_of_identities("transactional.id")
+    connection.warn_of_identity("transactional.id")
     properties = delivery.properties(connection, topic)
     producer = _ConsoleProducer(topic, reader, properties, sync, as_json, source)
     splitter = LineSplitter(source.input_encoding)
