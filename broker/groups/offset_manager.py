@@ -112,7 +112,8 @@ class OffsetManager:
             if (self._topics.id_of(partition.topic), partition.partition) in held:
                 continue
             # Epoch 0 proves nothing: a fixture starts even a recreated topic there.
-            has_read_new_topic = 0 < value.leader_epoch == self._topics.leader_epoch(*partition)
+            has_current_epoch = value.leader_epoch == self._topics.leader_epoch(*partition)
+            has_read_new_topic = has_current_epoch and value.leader_epoch > 0
             if not has_read_new_topic:
                 doubtful.add(partition)
         if not doubtful:
