@@ -1,15 +1,19 @@
 """Runs one workload against one contender, in turns that can alternate with other contenders."""
 
 import contextlib
+import math
 from collections.abc import Iterator, Mapping
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from bench.brokers import jvms_of
 from bench.clients import JavaSession, Jvm, LibrdkafkaSession, Load, Outcome, Session, send_for
 from bench.clusters import Cluster
 from bench.flood import FloodSession
+from bench.measure import warm_memory
 from bench.secured import Secured
 from bench.wire import new_topic_name
+
+_MEGABYTES_PER_SECOND: Final = 600  # more than a workload writes flat out
 
 
 class Workload(NamedTuple):
@@ -77,6 +81,14 @@ def driving(workload: Workload, target: Target) -> Iterator[Driver]:
     with contextlib.closing(driver.session):
         yield driver
     target.cluster.erase(driver.topic)
+
+
+def turn_on_new_topic(workload: Workload, target: Target, seconds: float) -> Turn:
+    """Take a turn and delete its data, before writeback can slow down the next contender."""
+    with driving(workload, target) as driver:
+        # Otherwise only a contender that follows a quick deletion gets pages that are cheap to use.
+        warm_memory(math.ceil(_MEGABYTES_PER_SECOND * seconds))
+        return driver.turn(seconds)
 
 
 def _connect(workload: Workload, target: Target, topic: str) -> Session:

@@ -7,7 +7,6 @@ the same number of brokers, and the contenders take short turns.
 """
 
 import contextlib
-import math
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -16,10 +15,9 @@ from typing import Final
 from bench.brokers import BrokerFactory, Kafka
 from bench.clients import Jvm, Load, checked, java_clients
 from bench.clusters import Cluster, running_cluster
-from bench.measure import warm_memory
 from bench.run import Run
 from bench.secured import Secured
-from bench.workload import Target, Turn, Workload, driving
+from bench.workload import Target, Turn, Workload, driving, turn_on_new_topic
 
 CPU: Final = "CPU µs per record"
 P99: Final = "end-to-end p99, ms"
@@ -28,7 +26,6 @@ THROUGHPUT: Final = "records/s"
 TURN_SECONDS: Final = 3.0
 SHORT_TURN_SECONDS: Final = 2.0  # for warm-up, and for rows that write gigabytes
 MIN_RATE: Final = 0.95  # of the offered rate
-_MEGABYTES_PER_SECOND: Final = 600  # more than a row writes flat out
 
 _FEW: Final = Load(12, 200, 20_000)
 _MANY: Final = Load(100, 200, 20_000)
@@ -160,7 +157,7 @@ def measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) ->
             if row.load.rate:
                 turn = stack.enter_context(driving(row, target)).turn
             else:
-                turn = partial(_turn_on_new_topic, row, target)
+                turn = partial(turn_on_new_topic, row, target)
             turns[target.cluster.name] = turn
             if target is not lead:
                 turn(short / 2)
@@ -168,14 +165,6 @@ def measure(run: Run, row: Workload, targets: Sequence[Target], lead: Target) ->
         run.warm_up(row.label, lambda: turns[lead.cluster.name](short).cpu_per_record, jvms)
         for name in run.turns(list(turns)):
             record(run, row, name, turns[name](seconds))
-
-
-def _turn_on_new_topic(row: Workload, target: Target, seconds: float) -> Turn:
-    """Take a turn and delete its data, before writeback can slow down the next contender."""
-    with driving(row, target) as driver:
-        # Otherwise only a contender that follows a quick deletion gets pages that are cheap to use.
-        warm_memory(math.ceil(_MEGABYTES_PER_SECOND * seconds))
-        return driver.turn(seconds)
 
 
 def record(run: Run, row: Workload, name: str, turn: Turn) -> None:

@@ -19,10 +19,10 @@ from typing import Final, NamedTuple
 from bench.brokers import Kafka, await_removal, jvms_of
 from bench.clients import Load, java_clients
 from bench.clusters import Cluster
-from bench.measure import until
+from bench.measure import until, warm_memory
 from bench.run import Run
 from bench.wire import Client, batch_of, new_topic_name, produce_frame
-from bench.workload import Target, Workload, driving
+from bench.workload import Target, Workload, driving, turn_on_new_topic
 from bench.zoned_clusters import running_ensemble, zoned_cluster
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from tests.drills.network import ZONES, Host, Zones, is_available, private_network
@@ -169,18 +169,25 @@ def _single_requests(site: Site) -> Iterator[Turn]:
 
 
 @contextlib.contextmanager
-def _java(load: Load, site: Site) -> Iterator[Turn]:
+def _at_fixed_rate(load: Load, site: Site) -> Iterator[Turn]:
     def turn() -> Sample:
         taken = driver.turn(TURN_SECONDS * site.scale)
-        outcome = taken.outcome
-        if load.rate:
-            values = {"end-to-end p99, ms": outcome.p99 * 1000}
-        else:
-            values = {"MB/s": outcome.records * load.size / outcome.seconds / 1e6}
-        return Sample(values, taken.cpu_per_record)
+        return Sample({"end-to-end p99, ms": taken.outcome.p99 * 1000}, taken.cpu_per_record)
 
     with driving(Workload("Java", "java", load), site.target) as driver:
         yield turn
+
+
+@contextlib.contextmanager
+def _flat_out(load: Load, site: Site) -> Iterator[Turn]:
+    def turn() -> Sample:
+        row = Workload("Java", "java", load)
+        taken = turn_on_new_topic(row, site.target, TURN_SECONDS * site.scale)
+        outcome = taken.outcome
+        rate = outcome.records * load.size / outcome.seconds / 1e6
+        return Sample({"MB/s": rate}, taken.cpu_per_record)
+
+    yield turn
 
 
 @contextlib.contextmanager
@@ -197,6 +204,7 @@ def _catch_up(site: Site) -> Iterator[Turn]:
         client.pump(frames * count, 5, key)
 
     def turn() -> Sample:
+        warm_memory(math.ceil(2 * megabytes))
         with site.near.entered():
             cpu = cluster.cpu_seconds()
             began = time.monotonic()
@@ -234,12 +242,12 @@ def _reassign(cluster: Cluster, topic: str, replicas: list[int]) -> None:
 
 # The heavy loads come first, so that they warm the JVMs for the light ones.
 ROWS: Final[dict[str, tuple[str, Row]]] = {
-    "default-batches": ("Java, flat out", partial(_java, _FLAT_OUT)),
+    "default-batches": ("Java, flat out", partial(_flat_out, _FLAT_OUT)),
     "large-batches": (
         "Java with large batches, flat out",
-        partial(_java, _FLAT_OUT._replace(producer=_LARGE_BATCHES)),
+        partial(_flat_out, _FLAT_OUT._replace(producer=_LARGE_BATCHES)),
     ),
-    "steady": ("Java, 200 B, 2,000/s", partial(_java, Load(12, 200, 2000))),
+    "steady": ("Java, 200 B, 2,000/s", partial(_at_fixed_rate, Load(12, 200, 2000))),
     "single-records": ("one record at a time", _single_requests),
     "catch-up": ("a new replica's catch-up", _catch_up),
 }
