@@ -1,7 +1,8 @@
 """A lint that keeps passages about earlier releases of Kavka in ``docs/upgrade.md``.
 
 It finds release numbers, and phrases such as "older brokers". Other pages may have them only in a
-link to that page. ``python -m tests.lint`` runs it.
+link to that page. Write a release of Kafka with that name, as in "Kafka 0.10".
+``python -m tests.lint`` runs it.
 """
 
 import re
@@ -24,13 +25,14 @@ EXEMPT = {
 _LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*upgrade\.md[^)]*\)"
 _LINK_TARGET = r"\]\([^)]*\)"
 _CODE = r"(?s:```.*?```)|`[^`]*`"
+_RELEASE_OF_KAFKA = r"\bKafka\s+0\.[\d.]+"  # both products have a 0.10
 _MENTION = re.compile(
     r"""
-    # 0.7.0, but no part of an IP address. Kafka's 0.10 and 0.11 have two digits.
-      (?<![\w.]) 0\.[1-9]\.\d+ (?!\.?\d)
+    # 0.7.0, but no part of an IP address.
+      (?<![\w.]) 0\.[1-9]\d?\.\d+ (?!\.?\d)
     # 0.7 could be a quantity, so it counts only beside words that make it a release.
-    | \b(Kavka|release|version|before|since|until) \s+ 0\.[1-9]\b (?!\.\d|\s(m?s|seconds)\b)
-    | (?<![\w.]) 0\.[1-9] \s+ (and|or) \s+ (older|earlier|newer|later)\b
+    | \b(Kavka|release|version|before|since|until) \s+ 0\.[1-9]\d?\b (?!\.\d|\s(m?s|seconds)\b)
+    | (?<![\w.]) 0\.[1-9]\d? \s+ (and|or) \s+ (older|earlier|newer|later)\b
     | \b(older|earlier|previous) \s+ (Kavka|releases?|brokers?|controllers?)\b
     | \b(old|older|earlier|previous) \s+ versions? \s+ of \s+ Kavka\b
     """,
@@ -40,7 +42,7 @@ _MENTION = re.compile(
 
 def mentions(text: str, exempt_heading: str = "") -> Iterator[tuple[int, str]]:
     """Yield the line number and the words of each mention of an earlier release."""
-    ignored = [_LINK_TO_UPGRADES, _LINK_TARGET, _CODE]
+    ignored = [_LINK_TO_UPGRADES, _LINK_TARGET, _CODE, _RELEASE_OF_KAFKA]
     if exempt_heading:
         ignored.append(rf"(?ms:^## {re.escape(exempt_heading)}$.*?(?=^## |\Z))")
     # The line ends stay, so that the line numbers do too.

@@ -83,6 +83,9 @@ STOCK = [
 ]
 STOCK_OFFSETS = [2, 4, 5]  # of the records that compaction has left
 
+# Format 10 adds the leader epoch of a deleted topic, above which its namesake must start.
+DELETED_TOPIC = "drafts"
+
 
 def archive(storage_format: int) -> Path:
     return HERE / f"format-{storage_format}.tar.gz"
@@ -245,6 +248,13 @@ def fill_compacted(bootstrap: str) -> None:
     wait_for("compaction", lambda: offsets() == STOCK_OFFSETS)
 
 
+def create_and_delete(bootstrap: str) -> None:
+    """Store the traces of a deleted topic."""
+    client = admin.AdminClient({"bootstrap.servers": bootstrap})
+    _wait(client.create_topics([admin.NewTopic(DELETED_TOPIC, 1, 1)]))
+    _wait(client.delete_topics([DELETED_TOPIC]))
+
+
 def fill_registry(client: SchemaRegistryClient) -> None:
     """Store schemas of each type, with a reference, a second version and a subject's config."""
     client.set_compatibility("notes-value", "NONE")
@@ -278,6 +288,8 @@ def record(storage_format: int, kavka: str) -> None:
             try:
                 assert "is ready" in broker.stdout.readline()
                 fill(bootstrap)
+                if storage_format > 9:
+                    create_and_delete(bootstrap)
                 if storage_format > 6:
                     enable_dead_letters(bootstrap)
                     fill_compacted(bootstrap)
