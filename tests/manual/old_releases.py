@@ -25,7 +25,7 @@ EXEMPT = {
 _LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*upgrade\.md[^)]*\)"
 _LINK_TARGET = r"\]\([^)]*\)"
 _CODE = r"(?s:```.*?```)|`[^`]*`"
-_RELEASE_OF_KAFKA = r"\bKafka\s+0\.[\d.]+"  # both products have a 0.10
+_RELEASE_OF_KAFKA = r"\bKafka(\s+version, such as)?\s+0\.[\d.]+"  # both products have a 0.10
 _MENTION = re.compile(
     r"""
     # 0.7.0, but no part of an IP address.
