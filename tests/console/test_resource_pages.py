@@ -127,6 +127,8 @@ def test_a_group_without_offsets_has_no_lag_instead_of_zero(broker, browser) -> 
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "uncommitted"})
     with closing(consumer):
         consumer.subscribe(["unread"])
+        # librdkafka can hang in close() if a rebalance still waits for a poll.
+        wait_for("the assignment", lambda: consumer.poll(0.05) is None and consumer.assignment())
         wait_for("the group", lambda: browser.get(f"{API}/groups?filter=uncommitted").json["total"])
         submit(browser, "/topics", topic="unread", do="delete")  # takes a new sample
         assert browser.get(f"{API}/groups?filter=uncommitted").json["items"][0]["lag"] is None
