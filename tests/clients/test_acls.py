@@ -19,6 +19,7 @@ from confluent_kafka.admin import (
 
 from tests.java import lines, run_tool
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
+from tests.support.scale import others_long
 from tests.support.secured import ADMIN, client_file, client_settings, sasl_address, settings
 
 USERS = ("alice", "bob")
@@ -226,7 +227,7 @@ def test_managing_acls_requires_cluster_authorization(
 @pytest.mark.java
 @pytest.mark.parametrize(
     ("release", "tool"),
-    [("4.3", "org.apache.kafka.tools.AclCommand"), ("2.3", "kafka.admin.AclCommand")],
+    others_long(("4.3", "org.apache.kafka.tools.AclCommand"), ("2.3", "kafka.admin.AclCommand")),
 )
 def test_the_acls_tool_adds_lists_and_removes(
     secured: BrokerProcess, admin: AdminClient, tmp_path: Path, release: str, tool: str

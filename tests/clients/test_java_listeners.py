@@ -7,6 +7,7 @@ import pytest
 
 from tests.java import run_tool
 from tests.support.broker_process import BrokerProcess, free_port
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.java
 
@@ -35,7 +36,7 @@ def listens(port: int) -> bool:
     return True
 
 
-@pytest.mark.parametrize("release", ["4.3", "2.3"])
+@pytest.mark.parametrize("release", others_long("4.3", "2.3"))
 def test_configs_tool_opens_and_closes_a_listener(broker: BrokerProcess, release: str) -> None:
     entity = (
         "--bootstrap-server", broker.bootstrap, "--alter",

@@ -6,6 +6,7 @@ from tests.java import RELEASES, lines, run_tool
 from tests.support.broker_process import BrokerProcess
 from tests.support.confluent import create, produce
 from tests.support.sample_messages import Message
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.java
 
@@ -52,7 +53,7 @@ def test_console_consumer_reads_what_the_console_producer_wrote(
     assert "Processed a total of 3 messages" in output
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize("release", others_long(*reversed(RELEASES[1:])))
 def test_each_release_reads_what_another_wrote(
     broker: BrokerProcess, topic: str, release: str
 ) -> None:

@@ -23,6 +23,7 @@ from tests.support.kafka_tools import (
     server,
 )
 from tests.support.sample_messages import T0, sample
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.java
 
@@ -304,7 +305,7 @@ def test_verifiable_producer_and_consumer(broker: BrokerProcess, topic: str) -> 
 
 @pytest.mark.parametrize(
     ("release", "dump"),
-    [(NEW, f"{TOOLS}.DumpLogSegments"), ("2.3", "kafka.tools.DumpLogSegments")],
+    others_long((NEW, f"{TOOLS}.DumpLogSegments"), ("2.3", "kafka.tools.DumpLogSegments")),
 )
 def test_dump_tool_reads_kavka_segments_and_indexes(
     tmp_path: Path, release: str, dump: str

@@ -168,6 +168,7 @@ def test_a_broker_at_the_capacity_threshold_is_named(drill: Drill) -> None:
         drill.api("PATCH", "/brokers/2/configs", {"configs": {"capacity.budget.bytes": None}})
 
 
+@pytest.mark.long
 def test_a_failed_log_directory_is_named(drill: Drill) -> None:
     broker = drill.cluster[3]
     disks = map(Path, broker.settings["log.dirs"].split(","))

@@ -167,7 +167,7 @@ def by_offset(record):
     return record[1]
 
 
-@pytest.mark.parametrize("source", range(scaled(200, default=4)), indirect=True)
+@pytest.mark.parametrize("source", range(scaled(200, default=1)), indirect=True)
 def test_every_moment_of_the_window_restores(source: Source, tmp_path: Path) -> None:
     rng, copied, removed = source.rng, set(), []
     for night in range(25):

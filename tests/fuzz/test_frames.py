@@ -34,7 +34,7 @@ from tests.fuzz.sessions import FuzzRun
 from tests.fuzz.values import TOPICS, Values
 from tests.support.broker_process import BrokerProcess
 from tests.support.memory import KIB, MIB, peak_bytes
-from tests.support.scale import scaled
+from tests.support.scale import others_long, scaled
 from tests.support.wire import WireClient
 
 pytestmark = pytest.mark.fuzz
@@ -112,7 +112,7 @@ def test_every_request_of_every_version_gets_a_response(
             client.call(request, response_class, version)
 
 
-@pytest.mark.parametrize("letter", ["x", "\U0001f4a3", "\xff"])
+@pytest.mark.parametrize("letter", others_long("\U0001f4a3", "x", "\xff"))
 def test_requests_with_maximum_length_strings_get_a_response(
     broker: BrokerProcess, topic_ids: dict[str, bytes], letter: str
 ) -> None:

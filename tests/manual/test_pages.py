@@ -19,15 +19,7 @@ from tests.manual.expected import EXPECTED, SECTIONS, Expected
 
 COMMANDS = {section: {block.name for block in found} for section, found in SECTIONS.items()}
 # The pages that a new user follows. Running the others is a long test.
-FIRST_PAGES = (
-    "README.md",
-    "examples/README.md",
-    "docs/api.md",
-    "docs/install.md",
-    "docs/security.md",
-    "docs/testing.md",
-    "docs/tutorial.md",
-)
+FIRST_PAGES = ("README.md", "examples/README.md", "docs/api.md", "docs/tutorial.md")
 
 
 def has_commands_to_run(section: str) -> bool:

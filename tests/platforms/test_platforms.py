@@ -1,9 +1,11 @@
 """The smoke checks pass wherever Kavka claims to run."""
 
+import os
 import re
 import shutil
 import sys
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 
@@ -11,6 +13,7 @@ from tests import simulated_os
 from tests.platforms.environments import (
     DEPENDENCIES,
     INSTALL,
+    PROJECT,
     REGISTRY_EXTRA,
     ROOT,
     Environment,
@@ -38,13 +41,28 @@ TESTS_OF_LIBRARY_USERS = (
 )
 
 
-def test_without_optional_facilities():
+def test_the_wheel_has_every_file_of_the_package(wheel):
+    sources = {
+        Path(*package.split("."), path.relative_to(ROOT / folder)).as_posix()
+        for package, folder in PROJECT["tool"]["setuptools"]["package-dir"].items()
+        for path in (ROOT / folder).rglob("*")
+        if path.is_file() and path.suffix != ".pyc" and not path.name.startswith(".")
+    }
+    with ZipFile(wheel) as archive:
+        assert {name for name in archive.namelist() if name.startswith("kavka/")} == sources
+
+
+def test_the_wheel_works_without_optional_facilities(wheel, tmp_path):
     """``tests/simulated_os`` covers a broker with data on disk."""
+    with ZipFile(wheel) as archive:
+        archive.extractall(tmp_path)
+    variables = simulated_os.environment("bare")
+    variables["PYTHONPATH"] += f"{os.pathsep}{tmp_path}"  # it precedes the editable installation
+    environment = Environment([sys.executable], variables)
+    assert environment.run("-c", "import kavka; print(kavka.__file__)").startswith(str(tmp_path))
     # The plugins of this project's other test dependencies take seconds to load.
     plugins = ("--disable-plugin-autoload", "-pkavka.testing", "-ptimeout")
-    Environment([sys.executable], simulated_os.environment("bare")).check(
-        *QUICK, *plugins, "-k", "not on_disk"
-    )
+    environment.check(*QUICK, *plugins, "-k", "not on_disk")
 
 
 @pytest.mark.long

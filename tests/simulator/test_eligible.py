@@ -14,12 +14,13 @@ from tests.simulator.steps import (
     two_in_sync,
 )
 from tests.simulator.store import SimStore
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
 
 @pytest.mark.parametrize("noticed", [False, True])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_no_record_is_lost_when_the_last_leader_loses_power_while_its_follower_is_down(
     seed: int, noticed: bool
 ) -> None:

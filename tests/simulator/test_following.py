@@ -23,6 +23,7 @@ from kavka.storage.log.truncation import truncate_fully
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.steps import RACK_AWARE
 from tests.simulator.store import SESSION_TIMEOUT
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -326,7 +327,7 @@ def test_a_follower_rejects_offsets_past_its_end_and_consumers_without_a_selecto
     assert plain.consume(1, 0, "rack2").preferred_read_replica == -1
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", range(scaled(5)))
 def test_a_leader_that_restarts_quickly_after_a_power_loss_gives_up_leadership(seed: int) -> None:
     """The broker must give up leadership itself, because its session has not expired.
 

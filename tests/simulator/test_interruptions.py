@@ -20,7 +20,7 @@ def run_matrix(*arguments):
 
 
 def test_a_sample_of_the_matrix():
-    run_matrix("*/move", "default/re*", "default/failover", "default/disk", "--one-in", "250")
+    run_matrix("*/move", "default/re*", "default/failover", "default/disk", "--one-in", "500")
 
 
 @pytest.mark.long

@@ -25,6 +25,7 @@ from tests.simulator.steps import (
     state,
     two_in_sync,
 )
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -151,7 +152,7 @@ def test_a_partition_with_one_replica_starts_empty() -> None:
     assert cluster.leads(1, alone)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(scaled(4)))
 def test_after_a_power_loss_everywhere_the_longest_log_leads(seed: int) -> None:
     cluster = Cluster(partitions=2, min_insync_replicas="2")  # the second one stays empty
     produce(cluster, RECORDS)

@@ -28,6 +28,7 @@ from tests.simulator.scenario import Plan, simulate
 from tests.simulator.steps import OLD_PROTOCOL, kill, produce, start, state
 from tests.simulator.store import EMPTY
 from tests.support.power_loss_fs import PowerLossFileSystem
+from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -158,7 +159,7 @@ def test_a_snapshot_without_its_boot_id_waits_for_the_intact_replicas() -> None:
 
 
 @pytest.mark.parametrize("settings", [{}, OLD_PROTOCOL], ids=["default", "old protocol"])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", range(scaled(3)))
 def test_a_follower_that_syncs_is_in_the_isr_again_after_a_power_loss(settings, seed) -> None:
     cluster = Cluster(log_flush_interval_messages="1", **settings)
     produce(cluster, 2)

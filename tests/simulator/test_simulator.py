@@ -21,7 +21,7 @@ from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
 
-SEEDS = int(os.environ.get("KAVKA_SIMULATOR_SEEDS", "6"))
+SEEDS = int(os.environ.get("KAVKA_SIMULATOR_SEEDS", scaled(6, default=3)))
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))

@@ -35,7 +35,7 @@ from tests.simulator.compacted_steps import (
     values,
 )
 from tests.simulator.steps import kill, pass_time, start
-from tests.support.scale import scaled
+from tests.support.scale import others_long, scaled
 
 pytestmark = pytest.mark.simulator
 
@@ -109,7 +109,7 @@ def assert_is_complete(cluster, number):
     assert not cluster.log(number).is_overcompacted
 
 
-@pytest.mark.parametrize("min_isr", ["1", "2", "3"])
+@pytest.mark.parametrize("min_isr", others_long("2", "1", "3"))
 def test_followers_get_back_what_the_lost_records_had_superseded(min_isr, caplog):
     """The leader's high watermark is outdated, and rises only once enough followers are back."""
     cluster = with_outdated_leader(min_isr)
@@ -442,7 +442,7 @@ def test_a_log_that_was_truncated_into_a_gap_keeps_its_end(is_clean, failing_cop
     assert "newest records are missing" not in caplog.text
 
 
-@pytest.mark.parametrize("seed", range(scaled(60, default=3)))
+@pytest.mark.parametrize("seed", range(scaled(60, default=1)))
 def test_all_replicas_end_with_the_same_values(seed):
     """The followers are killed so soon that their stored high watermarks can be outdated."""
     rng = random.Random(seed)

@@ -31,7 +31,7 @@ CLUSTER = (needs_zookeeper, pytest.mark.cluster)
 @pytest.mark.parametrize(
     ("plan", "size"),
     [
-        pytest.param(SHORT, 1, id="short-single"),
+        pytest.param(SHORT, 1, id="short-single", marks=pytest.mark.long),
         pytest.param(SHORT, 3, id="short-cluster", marks=(*CLUSTER, pytest.mark.long)),
         pytest.param(FULL, 1, id="full-single", marks=pytest.mark.long),
         pytest.param(FULL_CLUSTER, 3, id="full-cluster", marks=(*CLUSTER, pytest.mark.long)),

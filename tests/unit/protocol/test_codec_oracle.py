@@ -84,7 +84,7 @@ def test_encodes_and_decodes_like_kio(cls: type[Message], folder: str, module: s
     assert set(entities) == set(schema_name_map[folder]), "a version that only kio has"
 
     @settings(
-        max_examples=scaled(30),
+        max_examples=scaled(30, default=4),
         deadline=None,
         suppress_health_check=list(HealthCheck),
         database=None,

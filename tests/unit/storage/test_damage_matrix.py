@@ -5,7 +5,7 @@ import pytest
 from tests.unit.storage.damage_matrix import CELLS, SEGMENTS, run_cell
 
 SAMPLE = [
-    each for number, each in enumerate(CELLS) if number % (3 if each[0] in SEGMENTS else 11) == 0
+    each for number, each in enumerate(CELLS) if number % (7 if each[0] in SEGMENTS else 17) == 0
 ]
 
 

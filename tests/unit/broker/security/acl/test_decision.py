@@ -233,7 +233,7 @@ def scan_for_any(acls: set[AclBinding], principal: str, host: str, is_open: bool
     )
 
 
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", range(scaled(10)))
 def test_the_indexes_agree_with_a_scan_after_every_change(seed: int) -> None:
     rng = random.Random(seed)
     pick = rng.choice
