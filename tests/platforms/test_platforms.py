@@ -48,6 +48,7 @@ def test_the_wheel_has_every_file_of_the_package(wheel):
         for path in (ROOT / folder).rglob("*")
         if path.is_file() and path.suffix != ".pyc" and not path.name.startswith(".")
     }
+    sources.remove("kavka/broker/run")  # it starts a broker from the checkout
     with ZipFile(wheel) as archive:
         assert {name for name in archive.namelist() if name.startswith("kavka/")} == sources
 
