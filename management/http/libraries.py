@@ -85,7 +85,7 @@ def warn_of_vulnerabilities(listening: Iterable[socket.socket]) -> None:
         return
     for fix in _FIXES:
         installed = _version_of(fix.modules)
-        if installed and _numbers(installed) < _numbers(fix.version):
+        if installed and version_numbers(installed) < version_numbers(fix.version):
             log.warning(
                 "The console or schema registry is reachable from the network, and %s %s has a "
                 "known vulnerability (%s). Run pip install '%s>=%s'",
@@ -105,5 +105,6 @@ def _version_of(modules: Iterable[str]) -> str:
     return ""
 
 
-def _numbers(version: str) -> list[int]:
-    return [int(each) for each in re.findall(r"\d+", version)]
+def version_numbers(version: str) -> list[int]:
+    """Return the numbers in a version, by which 0.10 sorts after 0.9."""
+    return [int(each) for each in re.findall(r"[0-9]{1,9}", version)]

@@ -1,7 +1,6 @@
 """The home page (cluster health, throughput and consumer lag) and the page of health checks."""
 
 import asyncio
-import re
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -23,6 +22,7 @@ from kavka.management.api.brokers import versions, with_liveness
 from kavka.management.api.capacity import seconds_until_full
 from kavka.management.api.health import current_facts
 from kavka.management.api.topic_lists import current_flavour
+from kavka.management.http.libraries import version_numbers
 from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, get
 from kavka.management.instances.instance import Instance
@@ -154,15 +154,11 @@ def _lags(sample: "Sample", metric: str) -> "dict[Key, Lag]":
 def _versions(facts: Facts) -> str:
     """Describe the Kavka versions of the responding brokers, which can differ during an upgrade."""
     versions = {each.version if each else "" for each in facts.reports.values()}
-    oldest_first = sorted(versions, key=lambda each: (_numbers_in(each), each))
+    oldest_first = sorted(versions, key=lambda each: (version_numbers(each), each))
     names = [f"Kavka {each}" if each else tr("an unknown version") for each in oldest_first]
     if len(names) > 1:
         return tr("Mixed versions: %(versions)s", versions=enumeration(names))
     return "".join(names) if all(versions) else ""
-
-
-def _numbers_in(version: str) -> list[int]:
-    return [int(digits) for digits in re.findall(r"[0-9]{1,9}", version)]
 
 
 async def _instances(call: Call) -> list[Instance]:
