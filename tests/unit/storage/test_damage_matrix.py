@@ -2,10 +2,15 @@
 
 import pytest
 
+from tests.support.scale import scaled
 from tests.unit.storage.damage_matrix import CELLS, SEGMENTS, run_cell
 
+SEGMENT_STEP = scaled(3, default=7)
+OTHER_STEP = scaled(11, default=17)
 SAMPLE = [
-    each for number, each in enumerate(CELLS) if number % (7 if each[0] in SEGMENTS else 17) == 0
+    each
+    for number, each in enumerate(CELLS)
+    if number % (SEGMENT_STEP if each[0] in SEGMENTS else OTHER_STEP) == 0
 ]
 
 
