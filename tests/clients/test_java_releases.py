@@ -42,7 +42,7 @@ def console_consumer(
     )
 
 
-@pytest.mark.parametrize("release", RELEASES[:2])  # the next test covers the others
+@pytest.mark.parametrize("release", RELEASES[:2])  # the next test has the others, with --long
 def test_console_consumer_reads_what_the_console_producer_wrote(
     broker: BrokerProcess, topic: str, release: str
 ) -> None:

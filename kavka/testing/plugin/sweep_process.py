@@ -5,35 +5,24 @@ fail the next run too. And only a process can be stopped while it hangs inside a
 """
 
 import json
-import os
-import signal
-import subprocess
 import sys
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final, NamedTuple
 
 import pytest
 
-from kavka.runtime import platform
 from kavka.runtime.atomic_file import write_file
+from kavka.runtime.clock import real_monotonic
+from kavka.testing.sweep import supervisor
 from kavka.testing.sweep.attempts import PLAIN, Coverage
 from kavka.testing.sweep.findings import CRASH, HANG, Verdict
 
 JOB_FILE: Final = "job.json"
 RESULT_FILE: Final = "result.json"
-EXIT_SECONDS: Final = 5.0  # for a run to clean up once it has its result
 _START_SECONDS: Final = 120.0  # for pytest to start and to import the test
 _OUTPUT_BYTES: Final = 20_000
-_GUARD_PROGRAM: Final = f"""
-import os, signal, sys, time
-sys.stdin.read()  # until the sweep has died
-os.killpg(int(sys.argv[1]), signal.SIGINT)
-time.sleep({EXIT_SECONDS})
-os.killpg(int(sys.argv[1]), signal.SIGKILL)
-"""
 
 
 class Job(NamedTuple):
@@ -105,52 +94,12 @@ class Launcher:
 
     def _call(self, options: Sequence[str], output: Path, seconds: float) -> int | None:
         """Run pytest, and return its exit status, or None if it had to be stopped."""
-        with output.open("wb") as file:
-            process = subprocess.Popen(
-                [sys.executable, *self._flags, "-m", "pytest", *options, *self._arguments],
-                cwd=self._directory,
-                env=self._environment,
-                stdin=subprocess.DEVNULL,
-                stdout=file,
-                stderr=file,
-                start_new_session=True,
-            )
-        try:
-            with _guarded(process.pid):
-                return process.wait(seconds)
-        except subprocess.TimeoutExpired:
-            return None
-        finally:
-            _stop(process)
-
-
-@contextmanager
-def _guarded(group: int) -> Iterator[None]:
-    """End a run's process group if the sweep is killed, whose signal does not reach that group."""
-    if platform.WINDOWS:
-        yield
-        return
-    with subprocess.Popen(
-        [sys.executable, "-P", "-S", "-c", _GUARD_PROGRAM, str(group)],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.DEVNULL,
-        start_new_session=True,
-    ) as guard:
-        try:
-            yield
-        finally:
-            guard.kill()
-
-
-def _stop(process: "subprocess.Popen[bytes]") -> None:
-    """End a run, and the processes that its test has left behind."""
-    if platform.WINDOWS:
-        process.kill()
-    else:
-        process.send_signal(signal.SIGINT)  # lets the fixtures clean up, if it is still running
-        with suppress(subprocess.TimeoutExpired, KeyboardInterrupt):  # a second Ctrl-C
-            process.wait(EXIT_SECONDS)
-        with suppress(ProcessLookupError, PermissionError):  # none is left
-            os.killpg(process.pid, signal.SIGKILL)
-    process.wait()
+        deadline = real_monotonic() + seconds
+        return supervisor.run(
+            [sys.executable, *self._flags, "-m", "pytest", *options, *self._arguments],
+            self._environment,
+            output,
+            must_stop=lambda: real_monotonic() > deadline,
+            directory=self._directory,
+            interrupt=True,
+        )

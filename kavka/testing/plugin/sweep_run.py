@@ -22,8 +22,9 @@ from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.plugin import hooks, sweep_brokers, verdicts
 from kavka.testing.plugin.sweep_chaos import RunChaos
 from kavka.testing.plugin.sweep_children import Children
-from kavka.testing.plugin.sweep_process import EXIT_SECONDS, JOB_FILE, RESULT_FILE, Job, Result
+from kavka.testing.plugin.sweep_process import JOB_FILE, RESULT_FILE, Job, Result
 from kavka.testing.sweep.attempts import AIMED, Coverage, Run
+from kavka.testing.sweep.supervisor import EXIT_SECONDS
 
 _STDERR: Final = 2
 _FRAMES_SHOWN: Final = 12

@@ -18,8 +18,9 @@ from kavka.testing.control import Control
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.fixtures.broker import Kavka
 from kavka.testing.server.ephemeral import ControlServer
-from kavka.testing.sweep_command import supervisor
+from kavka.testing.sweep import supervisor
 
+_SIGNAL_STATUS: Final = 128  # a shell adds the number of the signal
 _VARIABLES: Final = {
     "bootstrap_servers": "KAVKA_BOOTSTRAP_SERVER",
     "control": "KAVKA_CONTROL_URL",
@@ -91,7 +92,13 @@ class Launcher(NamedTuple):
                 duration = watch.elapsed()
             chaos.observe()
         return Result(
-            status, duration, output, chaos.outcomes, chaos.report, chaos.has_clients, watch.limit
+            _as_in_a_shell(status),
+            duration,
+            output,
+            chaos.outcomes,
+            chaos.report,
+            chaos.has_clients,
+            watch.limit,
         )
 
     def _environment(self, addresses: Mapping[str, str]) -> dict[str, str]:
@@ -103,6 +110,12 @@ class Launcher(NamedTuple):
         go_settings = environment.get("GODEBUG"), f"kavkarun={uuid4().hex}"
         environment["GODEBUG"] = ",".join(filter(None, go_settings))
         return environment
+
+
+def _as_in_a_shell(returncode: int | None) -> int | None:
+    if returncode is not None and returncode < 0:
+        return _SIGNAL_STATUS - returncode
+    return returncode
 
 
 def _filled(text: str, addresses: Mapping[str, str]) -> str:

@@ -17,12 +17,12 @@ from typing import Final
 
 import psutil
 
-from kavka.runtime import children, platform
+from kavka.runtime import platform
 
+EXIT_SECONDS: Final = 5.0  # for a process to clean up, before it gets the next signal
 _POLL_SECONDS: Final = 0.25
-_EXIT_SECONDS: Final = 5.0  # between SIGTERM and SIGKILL
-_CANNOT_RUN: Final = 127  # this status and the next are those of a shell
-SIGNAL_STATUS: Final = 128  # plus the signal's number
+_CANNOT_RUN: Final = 127  # as in a shell
+_INTERRUPT, _TERMINATE = "interrupt", "terminate"
 
 
 def run(
@@ -30,24 +30,44 @@ def run(
     environment: Mapping[str, str],
     output: Path,
     must_stop: Callable[[], bool],
+    *,
+    directory: Path | None = None,
+    interrupt: bool = False,
 ) -> int | None:
-    """Run a command under a supervisor. Return its exit status, or None if it had to stop."""
+    """Run a command under a supervisor. Return its ``returncode``, or None if it had to stop.
+
+    With ``interrupt``, a command that has to stop first gets SIGINT, on which pytest tears its
+    fixtures down.
+    """
     with output.open("wb") as file:
         supervisor = subprocess.Popen(
-            children.python_command(__name__, *command),
+            [*_supervisor_command(), _INTERRUPT if interrupt else _TERMINATE, *command],
+            cwd=directory,
             env=environment,
             stdin=subprocess.PIPE,
-            stdout=file,
+            stdout=subprocess.PIPE,
             stderr=file,
             start_new_session=True,
         )
     try:
-        while not must_stop():
+        while supervisor.returncode is None:
+            if must_stop():
+                return None
             with suppress(subprocess.TimeoutExpired):
-                return supervisor.wait(_POLL_SECONDS)
-        return None
+                supervisor.wait(_POLL_SECONDS)
     finally:
-        supervisor.communicate()  # closes its input, and waits
+        printed, _ = supervisor.communicate()  # closes its input, and waits
+    return supervisor.returncode or int(printed.split()[-1])  # a sitecustomize can print too
+
+
+def _supervisor_command() -> list[str]:
+    """Return the command that runs this module, also if only pytest's ``pythonpath`` finds it.
+
+    PYTHONPATH would reach the test command, and let a user's files hide the standard library.
+    """
+    folders = [os.fspath(each) for each in sys.path if each]
+    program = f"import sys; sys.path += {folders!a}; from {__name__} import main; main()"
+    return [sys.executable, "-P", "-c", program]
 
 
 class _Descendants:
@@ -76,7 +96,7 @@ class _Descendants:
             for each in self._known:
                 with suppress(psutil.Error):
                     stop(each)
-            psutil.wait_procs(self._known, _EXIT_SECONDS)
+            psutil.wait_procs(self._known, EXIT_SECONDS)
         if not platform.WINDOWS:  # on macOS, an orphan may never have been seen
             with suppress(ProcessLookupError, PermissionError):  # none is left
                 os.killpg(self._command.pid, signal.SIGKILL)
@@ -96,26 +116,33 @@ def _stop_event() -> threading.Event:
     return stop
 
 
-def _supervise(program: str, *arguments: str) -> int:
+def _supervise(first_step: str, program: str, *arguments: str) -> int:
     platform.adopt_orphans()
+    stop = _stop_event()
     path = shutil.which(program) or program  # on Windows, npm and mvn are .cmd files
     try:
         command = subprocess.Popen(
-            [path, *arguments], stdin=subprocess.DEVNULL, start_new_session=True
+            [path, *arguments], stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True
         )
     except OSError as error:
         print(f"Cannot run {program}: {error.strerror}", file=sys.stderr)
         return _CANNOT_RUN
-    stop = _stop_event()
     descendants = _Descendants(command)
     while command.returncode is None and not stop.is_set():
         descendants.refresh()
         with suppress(subprocess.TimeoutExpired):
             command.wait(_POLL_SECONDS)
     status = -signal.SIGTERM if command.returncode is None else command.returncode
+    if first_step == _INTERRUPT and not platform.WINDOWS:
+        command.send_signal(signal.SIGINT)  # does nothing if the command has ended
+        with suppress(subprocess.TimeoutExpired):
+            command.wait(EXIT_SECONDS)
     descendants.end()
-    return status if status >= 0 else SIGNAL_STATUS - status
+    return status
 
 
-if __name__ == "__main__":
-    sys.exit(_supervise(*sys.argv[1:]))
+def main() -> None:
+    """Supervise the command in the arguments, and print its ``returncode``."""
+    status = _supervise(*sys.argv[1:])
+    with suppress(BrokenPipeError):  # the sweep was killed
+        os.write(sys.stdout.fileno(), f"\n{status}".encode())
