@@ -1,10 +1,12 @@
 """Configuration shared by all tests."""
 
+import faulthandler
 import gc
 import os
 from collections.abc import Iterator
 
 import pytest
+import pytest_timeout
 from cryptography.hazmat.primitives.asymmetric import rsa
 from hypothesis import HealthCheck, settings
 
@@ -12,6 +14,8 @@ from kavka.runtime.loggers import RATE_LIMIT
 from tests.long_parts import PARTS, part_of
 
 LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of all other tests
+TEARDOWN_SECONDS = 300  # after a timeout
+_TERMINAL = pytest.StashKey[int]()
 
 # Failed assertions in these helpers show their values, as those in tests do.
 pytest.register_assert_rewrite(
@@ -60,6 +64,7 @@ def pytest_configure(config: pytest.Config) -> None:
     # A module-level import would load tests.support before it is registered for rewriting.
     from tests.support import rsa_keys, scale
 
+    config.stash[_TERMINAL] = os.dup(2)  # standard error, which is captured during a test
     rsa.generate_private_key = rsa_keys.generate_private_key
     scale.is_long = config.getoption("--long")
     settings.register_profile(
@@ -101,6 +106,16 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Check a test's prerequisites before its fixtures start."""
     for mark in item.iter_markers("prerequisite"):
         mark.kwargs["check"]()
+
+
+def pytest_timeout_set_timer(item: pytest.Item, settings: pytest_timeout.Settings) -> None:
+    """Also end the process if a test hangs in a C library, which the timeout cannot interrupt."""
+    seconds = settings.timeout + TEARDOWN_SECONDS
+    faulthandler.dump_traceback_later(seconds, exit=True, file=item.config.stash[_TERMINAL])
+
+
+def pytest_timeout_cancel_timer() -> None:
+    faulthandler.cancel_dump_traceback_later()
 
 
 @pytest.hookimpl(wrapper=True)

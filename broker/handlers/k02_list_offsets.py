@@ -2,7 +2,7 @@
 
 Versions:
 
-* v0: Returns segment base offsets. Clients up to 0.10.0 use this version.
+* v0: Returns segment base offsets. Clients up to Kafka 0.10.0 use this version.
 * v1: Returns one offset and its timestamp (KIP-79).
 * v2: Adds the isolation level and ``throttle_time_ms``.
 * v4: Adds leader epochs (KIP-320).

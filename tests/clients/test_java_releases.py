@@ -42,7 +42,7 @@ def console_consumer(
     )
 
 
-@pytest.mark.parametrize("release", RELEASES[:2])  # the next test has the others, with --long
+@pytest.mark.parametrize("release", RELEASES[:2])  # the next test covers the others
 def test_console_consumer_reads_what_the_console_producer_wrote(
     broker: BrokerProcess, topic: str, release: str
 ) -> None:
@@ -53,7 +53,7 @@ def test_console_consumer_reads_what_the_console_producer_wrote(
     assert "Processed a total of 3 messages" in output
 
 
-@pytest.mark.parametrize("release", others_long(*reversed(RELEASES[1:])))
+@pytest.mark.parametrize("release", ["0.10", *others_long("0.11", "1.1", "2.3")])
 def test_each_release_reads_what_another_wrote(
     broker: BrokerProcess, topic: str, release: str
 ) -> None:

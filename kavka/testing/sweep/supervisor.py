@@ -65,7 +65,7 @@ def _supervisor_command() -> list[str]:
 
     PYTHONPATH would reach the test command, and let a user's files hide the standard library.
     """
-    folders = [os.fspath(each) for each in sys.path if each]
+    folders = [str(each) for each in sys.path if each]
     program = f"import sys; sys.path += {folders!a}; from {__name__} import main; main()"
     return [sys.executable, "-P", "-c", program]
 
@@ -118,15 +118,15 @@ def _stop_event() -> threading.Event:
 
 def _supervise(first_step: str, program: str, *arguments: str) -> int:
     platform.adopt_orphans()
-    stop = _stop_event()
     path = shutil.which(program) or program  # on Windows, npm and mvn are .cmd files
     try:
         command = subprocess.Popen(
-            [path, *arguments], stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True
+            [path, *arguments], stdin=subprocess.DEVNULL, stdout=sys.stdout, start_new_session=True
         )
     except OSError as error:
         print(f"Cannot run {program}: {error.strerror}", file=sys.stderr)
         return _CANNOT_RUN
+    stop = _stop_event()
     descendants = _Descendants(command)
     while command.returncode is None and not stop.is_set():
         descendants.refresh()
@@ -143,6 +143,8 @@ def _supervise(first_step: str, program: str, *arguments: str) -> int:
 
 def main() -> None:
     """Supervise the command in the arguments, and print its ``returncode``."""
+    to_sweep = os.dup(sys.stdout.fileno())
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # all other output belongs to the run
     status = _supervise(*sys.argv[1:])
     with suppress(BrokenPipeError):  # the sweep was killed
-        os.write(sys.stdout.fileno(), f"\n{status}".encode())
+        os.write(to_sweep, f"\n{status}".encode())

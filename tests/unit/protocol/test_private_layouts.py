@@ -6,7 +6,7 @@ from kavka.protocol.schema import Message, Struct, array, int32, int64
 from tests.upgrade import interfaces, layouts
 
 ADVICE = """\
-A private API no longer has a released layout, so old and new versions cannot decode each other.
+A message no longer has its released layout, so old and new versions cannot decode each other.
 Give a new field an unused tag, as in `int64(tag=7)`. Keep the order, types, tags and defaults of
 the other fields. If you have only renamed a field, rename it in tests/upgrade/interfaces.txt too.
 These layouts are gone:
