@@ -49,7 +49,7 @@ class Bar(NamedTuple):
     label: str
     kavka: float
     kafka: float
-    ratio: float  # from the table, which divides the medians before it rounds them
+    ratio: float  # from the table, which has it from the unrounded values
 
 
 class Panel(NamedTuple):

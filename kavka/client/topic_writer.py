@@ -18,6 +18,7 @@ from kavka.client.properties import ProducerProperties
 from kavka.client.routing import NO_RETRIES
 from kavka.client.transient import is_transient
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import HEADER_SIZE
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.backoff import backoff
 from kavka.wire_client import BrokerUnavailable
@@ -27,6 +28,7 @@ T = TypeVar("T")
 _GROWN_BATCH_BYTES: Final = 900_000  # below the default max.message.bytes, as sizes are estimates
 _BATCH_FILL: Final = 0.9  # shares of partitions vary, and a second batch takes a second round trip
 _METADATA_SECONDS: Final = 5.0
+_UNROUTED: Final = -1  # in place of a partition
 # The broker has lost the producer's state or the partition, so the records need a new batch.
 _REBUILD_ERRORS: Final = (
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
@@ -67,13 +69,14 @@ class TopicWriter:
             idempotent=properties.idempotent,
         )
         self._now = asyncio.get_running_loop().time
+        self._partitions: Sequence[int] = ()
         self._partitioner: Partitioner | None = None
         self._refresh_at = -math.inf
         self._closes_at = math.inf
         self._batch_bytes = properties.batch_bytes
         if properties.grows_batches:
             self._batch_bytes = _GROWN_BATCH_BYTES
-        self._accepted_bytes = 0  # of the largest batch that was written
+        self._accepted_bytes = 0  # of the records in the largest written batch, as compressed
         self.has_split = False
         """Whether a batch has been too large."""
 
@@ -112,20 +115,25 @@ class TopicWriter:
         """Write records in order, and yield the outcomes of each round of requests."""
         deadline = self._now() + self._properties.delivery_timeout
         sizes = list(map(record_size, records))
-        unrouted: Sequence[int] = range(len(records))
-        queues: dict[int, list[list[int]]] = {}  # the unsent batches of each partition
+        queues = {_UNROUTED: [list(range(len(records)))]}  # the unsent batches of each partition
+        routed_to: Sequence[int] | None = None  # the topic's partitions at that time
+        may_route = True
         rebuilds = count(1)
-        while unrouted or queues:
+        while queues:
             try:
-                if unrouted:
-                    queues, unrouted = await self._route(records, sizes, unrouted), ()
+                if may_route:
+                    await self._refresh_if_due()
+                    # Routing again can put a record behind later ones, so it needs a reason.
+                    if routed_to != self._partitions:
+                        queues = self._route(records, sizes, _unsent(queues))
+                        routed_to = self._partitions
                 heads = {
                     TopicPartition(self._topic, partition): [records[i] for i in queue[0]]
                     for partition, queue in queues.items()
                 }
                 results = await self._deliver(heads, deadline)
             except (KafkaError, BrokerUnavailable) as error:
-                yield [Written(unrouted or _unsent(queues), -1, error)]
+                yield [Written(_unsent(queues), _UNROUTED, error)]
                 return
             outcomes, stale = [], None
             for (_, partition), result in results.items():
@@ -137,27 +145,21 @@ class TopicWriter:
                 elif isinstance(result, KafkaError) and code in _REBUILD_ERRORS:
                     stale = result
                 else:
-                    batch = queue.pop(0)
-                    outcomes.append(Written(batch, partition, result))
-                    if isinstance(result, int):
-                        size = sum(map(sizes.__getitem__, batch))
-                        self._accepted_bytes = max(self._accepted_bytes, size)
+                    outcomes.append(Written(queue.pop(0), partition, result))
             yield outcomes
             queues = {partition: queue for partition, queue in queues.items() if queue}
+            may_route = stale is not None
             if stale is not None:
-                unrouted, queues, self._refresh_at = _unsent(queues), {}, -math.inf
+                self._refresh_at = -math.inf
                 if not await self._back_off(stale, next(rebuilds), deadline):
-                    yield [Written(unrouted, -1, stale)]
+                    yield [Written(_unsent(queues), _UNROUTED, stale)]
                     return
 
-    async def _route(
+    def _route(
         self, records: Sequence[ProducerRecord], sizes: Sequence[int], indexes: Sequence[int]
     ) -> dict[int, list[list[int]]]:
         """Return the batches of each partition that gets some of the records at ``indexes``."""
         properties = self._properties
-        if self._now() >= self._refresh_at:
-            seconds = properties.delivery_timeout if self.has_found_topic else properties.max_block
-            await self._retrying(self._refresh, self._now() + seconds)
         if self._partition is not None:
             return {self._partition: cut_batches(indexes, sizes, self._batch_bytes)}
         partitioner = self._partitioner
@@ -190,6 +192,12 @@ class TopicWriter:
         run_bytes = min(STICKY_BYTES, max(self._batch_bytes, 1))
         return cut_evenly(indexes, sizes, run_bytes, partition_count)
 
+    async def _refresh_if_due(self) -> None:
+        properties = self._properties
+        if self._now() >= self._refresh_at:
+            seconds = properties.delivery_timeout if self.has_found_topic else properties.max_block
+            await self._retrying(self._refresh, self._now() + seconds)
+
     async def _refresh(self) -> None:
         await require_allowed(self._cluster, [self._topic], Action.PRODUCE)
         partitions = (await describe_topic(self._cluster, self._topic, create=True)).partitions
@@ -197,6 +205,7 @@ class TopicWriter:
         self._adopt([each.index for each in partitions], available)
 
     def _adopt(self, partitions: Sequence[int], available: Sequence[int]) -> None:
+        self._partitions = sorted(partitions)
         self._partitioner = self._partitioner or Partitioner(partitions)
         self._partitioner.update(partitions, available)
         self._refresh_at = self._now() + min(self._properties.metadata_max_age, _METADATA_SECONDS)
@@ -231,6 +240,9 @@ class TopicWriter:
                     if retries[tp] >= 0:
                         failure = result
                         continue
+                if isinstance(result, int):
+                    record_bytes = len(batches[tp]) - HEADER_SIZE
+                    self._accepted_bytes = max(self._accepted_bytes, record_bytes)
                 del batches[tp]
             if failure is None or not await self._back_off(failure, attempt, deadline):
                 break

@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import CancelledError
 from contextlib import suppress
+from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
@@ -485,21 +486,30 @@ class _ConsoleProducer:
                 written += succeeded
                 self._written += sum(len(each.indexes) for each in succeeded)
                 for indexes, _, result in outcomes:
-                    if isinstance(result, Exception):
-                        self._fail([messages[index] for index in indexes], result)
+                    if not isinstance(result, Exception):
+                        continue
+                    if not self._skips_failures:
+                        raise self._stop_error(result, written)
+                    self._skip([messages[index] for index in indexes], result)
         finally:
             if self._as_json:
                 self._print_results(first_line, written)
 
-    def _fail(self, messages: "list[ProducerRecord]", error: Exception) -> None:
-        from kavka.protocol.errors import KafkaError
+    def _stop_error(self, error: Exception, written: "list[Written]") -> click.ClickException:
+        """Describe a failed write. Resuming after the "earlier" messages must skip no line."""
+        indexes = {index for each in written for index in each.indexes}
+        first_missing = next(index for index in count() if index not in indexes)
+        later = len(indexes) - first_missing
+        text = (
+            f"Failed to write some messages up to line {self._line_number}: {_reason(error)} "
+            f"({self._written - later} earlier messages were sent)"
+        )
+        if later:
+            text += f". So were {later} later messages, to other partitions."
+        return click.ClickException(text)
 
-        reason = error_text(error) if isinstance(error, KafkaError) else error
-        if not self._skips_failures:
-            raise click.ClickException(
-                f"Failed to write some messages up to line {self._line_number}: {reason} "
-                f"({self._written} other messages were sent)"
-            )
+    def _skip(self, messages: "list[ProducerRecord]", error: Exception) -> None:
+        reason = _reason(error)
         self._failed += len(messages)
         for each in messages:
             key, value = (
@@ -530,6 +540,12 @@ class _ConsoleProducer:
             click.echo("".join(lines), nl=False)
         except BrokenPipeError:  # the output is closed, but the remaining input must still be sent
             sys.stdout = open(os.devnull, "w")  # noqa: SIM115 - for the flush at the end
+
+
+def _reason(error: Exception) -> str:
+    from kavka.protocol.errors import KafkaError
+
+    return error_text(error) if isinstance(error, KafkaError) else str(error)
 
 
 class _Chunks(asyncio.Queue[bytes | OSError]):
