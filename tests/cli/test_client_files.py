@@ -19,6 +19,7 @@ from tests.support.certificates import PASSWORD, Certificates
 from tests.support.cli import kavka, run
 from tests.support.prerequisites import require_programs
 from tests.support.receivers import running_hook
+from tests.support.scale import others_long
 
 SECRET = "ab+C/d9=#x"  # of the user "app"
 BACKSLASHES = r"a\b\u0 \n" + "\\"  # of the user "windows"
@@ -209,7 +210,7 @@ def assert_works(done, warning: str = "") -> None:
 # -- both dialects --------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("option", ["--context", "--command-config"])
+@pytest.mark.parametrize("option", others_long("--context", "--command-config"))
 @pytest.mark.parametrize("name", FILES)
 def test_a_hosted_services_file_works(write, name, option):
     assert_works(consume(write(name), option=option))

@@ -12,6 +12,7 @@ from kavka.protocol.topics import TopicPartition
 from tests.support.admin import run_admin
 from tests.support.cli import kavka, run
 from tests.support.round_trips import count_round_trips
+from tests.support.scale import others_long
 
 RECORD = ProducerRecord(b"v" * 9_990, key=b"k")
 
@@ -33,7 +34,7 @@ def fill(broker, topic, partitions, batches, records):
 @pytest.mark.parametrize("order", ["", "--newest"])
 @pytest.mark.parametrize(
     ("shape", "seconds"),
-    [((6, 25, 6), 0), ((6, 25, 6), 600), ((2, 8, 60), 600)],
+    others_long(((6, 25, 6), 0), ((6, 25, 6), 600), ((2, 8, 60), 600)),
     ids=["many pages, as on a narrow link", "one page", "large batches"],
 )
 def test_a_search_downloads_records_once(broker, topic, monkeypatch, shape, seconds, order):

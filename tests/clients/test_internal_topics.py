@@ -20,6 +20,7 @@ from kavka.protocol import topics
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
 from tests.support.broker_process import running_broker, wait_for
+from tests.support.scale import others_long
 from tests.support.wire import WireClient
 
 OFFSETS, STATE = "__consumer_offsets", "__transaction_state"
@@ -87,7 +88,7 @@ def test_added_partitions_lose_no_offsets_or_transactions(own_broker) -> None:
     assert committed(own_broker, KEY) == {0: 7, 1: 8}
 
 
-@pytest.mark.parametrize("policy", ["delete", "compact,delete", None])
+@pytest.mark.parametrize("policy", others_long("delete", "compact,delete", None))
 def test_retention_never_deletes_offsets_under_any_cleanup_policy(own_broker, policy) -> None:
     commit(own_broker, KEY, 7)
     operation = AlterConfigOpType.DELETE if policy is None else AlterConfigOpType.SET

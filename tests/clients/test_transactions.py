@@ -218,6 +218,7 @@ def test_kafka_python_commits_and_aborts(broker: BrokerProcess, topic: str) -> N
 # -- crashes --------------------------------------------------------------------------------------
 
 
+@pytest.mark.long
 @pytest.mark.crash
 def test_transactions_are_atomic_across_broker_kills(tmp_path: Path) -> None:
     """Run transactions over five partitions while the broker is killed repeatedly."""

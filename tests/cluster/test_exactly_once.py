@@ -63,6 +63,7 @@ class LeaderKiller:
         return len(self._strikes)
 
 
+@pytest.mark.long
 def test_each_record_is_copied_exactly_once_while_brokers_are_killed(cluster: Cluster) -> None:
     for topic in ("input", "output"):
         cluster.create(topic, partitions=2, min_insync_replicas="2")

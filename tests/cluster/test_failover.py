@@ -48,6 +48,7 @@ def test_controlled_shutdown_moves_leadership_during_a_rolling_restart(cluster: 
     compare_replicas(cluster, "t")
 
 
+@pytest.mark.long
 def test_a_paused_broker_rejoins_after_its_session_expired(
     zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:

@@ -33,6 +33,7 @@ def logged(cluster: Cluster, text: str) -> None:
     wait_for(f"the log line {text!r}", lambda: text in cluster.logs())
 
 
+@pytest.mark.long
 def test_producers_continue_after_the_controller_and_then_another_broker_are_killed(
     cluster: Cluster,
 ) -> None:

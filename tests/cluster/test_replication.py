@@ -148,6 +148,7 @@ def test_delete_records_completes_once_all_live_replicas_have_deleted(cluster: C
         wait_for("the resumed follower to delete", lambda: first_offset(sleeper, "short") == 20)
 
 
+@pytest.mark.long
 def test_delete_records_for_many_partitions_completes_at_once(
     zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:

@@ -16,6 +16,7 @@ from kavka.protocol.messages.k01_fetch import FetchRequest, FetchResponse
 from tests.copying.helpers import Side, commit, copy, create, producer
 from tests.support.broker_process import BrokerProcess
 from tests.support.round_trips import count_round_trips
+from tests.support.scale import others_long
 
 MIB = 1 << 20
 
@@ -66,7 +67,7 @@ def test_the_check_of_a_copy_does_not_read_its_backlog(
     assert traffic.bytes_received < 1_300_000
 
 
-@pytest.mark.parametrize(("partitions", "size"), [(30, MIB // 2), (3, 9 * MIB)])
+@pytest.mark.parametrize(("partitions", "size"), others_long((30, MIB // 2), (3, 9 * MIB)))
 def test_records_do_not_pile_up_before_a_slow_target(
     old: BrokerProcess,
     new: BrokerProcess,

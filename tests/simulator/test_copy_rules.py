@@ -32,6 +32,7 @@ from tests.simulator.compacted_steps import (
     was_replaced,
 )
 from tests.simulator.steps import kill, pass_time, start
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
 
@@ -90,7 +91,7 @@ def test_a_long_absence_without_a_gap_needs_no_copy(no_bounds):
     assert not was_replaced(cluster, 3)
 
 
-@pytest.mark.parametrize("how", ["killed", "frozen"])
+@pytest.mark.parametrize("how", others_long("killed", "frozen"))
 def test_a_restart_does_not_end_a_long_absence(no_bounds, how, monkeypatch):
     cluster = compacted(retention_ms=12_000)
     node = cluster.nodes[3]

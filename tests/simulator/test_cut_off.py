@@ -17,6 +17,7 @@ from tests.simulator.cluster import TP, Cluster
 from tests.simulator.evictions import EvictionChecker
 from tests.simulator.scenario import Plan, simulate
 from tests.simulator.steps import OLD_PROTOCOL, SESSION_TIMEOUT, SILENT, pass_time
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
 
@@ -203,11 +204,11 @@ def isolated(cluster: Cluster) -> list[str]:
 
 @pytest.mark.parametrize(
     ("role", "action", "direction"),
-    [
+    others_long(
         ("controller", "block", "out"),
         ("controller", "reject", "in"),
         ("other broker", "block", "in"),
-    ],
+    ),
 )
 def test_a_leader_without_peers_gives_way_once_and_keeps_what_only_it_can_serve(
     start, role: str, action: str, direction: str

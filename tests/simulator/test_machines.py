@@ -12,6 +12,7 @@ from kavka.replication.stale_disks.rollback import _report_rollback
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, pass_time, state
 from tests.simulator.store import SimStore
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
 
@@ -89,7 +90,7 @@ def test_a_stopping_leader_waits_for_a_replica_that_is_restarting(machines) -> N
     cluster.wait(lambda: cluster.leads(2))
 
 
-@pytest.mark.parametrize("machines", ["abcabc", "abcaaa"])
+@pytest.mark.parametrize("machines", others_long("abcabc", "abcaaa"))
 def test_a_machine_that_is_cut_off_gives_way(machines) -> None:
     cluster = Cluster(machines=machines, min_insync_replicas="2", **DEFAULTS)
     inside = {number for number, name in enumerate(machines, start=1) if name == "a"}

@@ -7,6 +7,7 @@ from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, pass_time, start, state
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
 
@@ -68,7 +69,7 @@ def scrub(cluster, number):
     return found
 
 
-@pytest.mark.parametrize("byte", [5, 7, 9, 11, 15, 16, 26, 500])
+@pytest.mark.parametrize("byte", others_long(5, 7, 9, 11, 15, 16, 26, 500))
 def test_a_leader_patches_a_batch_before_a_consumer_gets_it(byte):
     cluster = filled()
     before = state(cluster)

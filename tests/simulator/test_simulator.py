@@ -31,6 +31,7 @@ def test_invariants_hold_under_random_faults(seed: int) -> None:
     assert result.acknowledged > 5 * result.schedules  # a schedule can be over within a second
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(scaled(SEEDS, default=1)))
 @pytest.mark.parametrize("together", [False, True])
 def test_crashes_with_a_checkpoint_every_few_batches(seed: int, together, monkeypatch) -> None:

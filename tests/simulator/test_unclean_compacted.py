@@ -394,7 +394,7 @@ def test_a_member_of_the_isr_stays_there_despite_a_wrong_note(caplog):
     assert cluster.isr() == {2, 3} and "copy a log again" not in caplog.text
 
 
-@pytest.mark.parametrize("limit", [16_000, 100_000])
+@pytest.mark.parametrize("limit", others_long(16_000, 100_000))
 def test_the_replaced_log_displaces_no_lost_records(limit):
     """With outdated high watermarks, those count as uncommitted, and share the limit."""
     cluster = with_outdated_leader(

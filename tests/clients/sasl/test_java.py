@@ -19,6 +19,7 @@ from tests.clients.sasl.java_properties import (
 )
 from tests.java import lines, run_tool
 from tests.support.kafka_tools import CONFIGS, CONSOLE_CONSUMER, CONSOLE_PRODUCER, TOPICS
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.java
 
@@ -43,7 +44,7 @@ ssl.endpoint.identification.algorithm={"https" if verified else ""}
 """
 
 
-@pytest.mark.parametrize("verified", [True, False], ids=["verified", "not-verified"])
+@pytest.mark.parametrize("verified", others_long(True, False), ids=["verified", "not-verified"])
 def test_plain_over_tls(
     sasl_broker: SaslBroker, topic: str, file_of: FileOf, verified: bool
 ) -> None:
@@ -57,7 +58,7 @@ def test_plain_over_tls(
     assert lines(got.stdout) == ["hello"]
 
 
-@pytest.mark.parametrize("mechanism", ["SCRAM-SHA-256", "SCRAM-SHA-512"])
+@pytest.mark.parametrize("mechanism", others_long("SCRAM-SHA-256", "SCRAM-SHA-512"))
 def test_an_old_client_authenticates_with_scram(
     sasl_broker: SaslBroker, topic: str, file_of: FileOf, mechanism: str
 ) -> None:

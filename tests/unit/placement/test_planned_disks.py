@@ -24,7 +24,7 @@ from kavka.protocol.messages.k30007_describe_health import (
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.memory_fs import MemoryFileSystem
 from tests.support.logs import new_manager
-from tests.support.scale import scaled
+from tests.support.scale import others_long, scaled
 
 TOTAL = 10**12
 LIMIT = TOTAL * 95 // 100
@@ -153,7 +153,7 @@ async def outcome(kind, seed):
         return carry_out(brokers, kind(brokers, rng))
 
 
-@pytest.mark.parametrize("kind", [reshuffle, replicate, retire])
+@pytest.mark.parametrize("kind", others_long(reshuffle, replicate, retire))
 def test_an_approved_plan_completes_below_the_thresholds(kind):
     outcomes = {seed: asyncio.run(outcome(kind, seed)) for seed in range(scaled(50, default=5))}
     assert not {

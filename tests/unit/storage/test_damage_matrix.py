@@ -19,6 +19,7 @@ def test_damage_to_one_file_destroys_nothing_else(cell):
     run_cell(*cell, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cell", SAMPLE[::3], ids=" ".join)
 def test_damage_with_frequent_checkpoints(cell):
     run_cell(*cell, 1)

@@ -11,6 +11,7 @@ from kavka.storage.log.index import OffsetIndex, TimeIndex
 from kavka.storage.log.txn_index import TransactionIndex
 from kavka.storage.producers.manager import ProducerStateManager
 from tests import java
+from tests.support.scale import others_long
 from tests.unit.storage.producer_support import EndMarker, batch, control
 
 FS = FileSystem()
@@ -20,10 +21,10 @@ BASE = 100
 @pytest.mark.java
 @pytest.mark.parametrize(
     ("release", "tool"),
-    [
+    others_long(
         ("4.3", "org.apache.kafka.tools.DumpLogSegments"),
         ("2.3", "kafka.tools.DumpLogSegments"),
-    ],
+    ),
 )
 def test_kafkas_dump_tool_reads_indexes_and_producer_state(
     tmp_path: Path, release: str, tool: str

@@ -13,6 +13,7 @@ from kavka.protocol.messages.k00_produce import (
     TopicProduceResponse,
 )
 from kavka.protocol.messages.k12_heartbeat import HeartbeatResponse
+from tests.support.scale import others_long
 
 MS = 0.001
 
@@ -31,12 +32,12 @@ def serve(counter: ApiCounter, times: list[float], pause: float = 0.0, start: fl
 
 @pytest.mark.parametrize(
     "time_of",
-    [
+    others_long(
         lambda number, rng: rng.expovariate(1 / (0.05 * MS)),
         lambda number, rng: (0.02 if number % 2 else 0.2) * MS,
         lambda number, rng: (0.02 if number % 8 else 0.5) * MS,
         lambda number, rng: (0.02 if number % 16 < 8 else 0.2) * MS,
-    ],
+    ),
     ids=["random", "every other", "every eighth", "eight by eight"],
 )
 @pytest.mark.parametrize(("pause", "gap"), [(MS, 32), (0.0, 272)])

@@ -8,6 +8,7 @@ from statistics import median
 import pytest
 
 from kavka.management.metrics.forecast import DAY, LOOKBACK, seconds_until_limit
+from tests.support.scale import others_long
 
 Usage = Callable[[float], float]  # percent by day
 A_WEEK = [100 + fifth / 5 for fifth in range(36)]
@@ -45,7 +46,7 @@ def test_a_disk_in_steady_state_has_no_forecast(usage: Usage) -> None:
     assert [day for day in A_WEEK if days_left(usage, day)] == []
 
 
-@pytest.mark.parametrize("extra", [1.5, 3, 10])
+@pytest.mark.parametrize("extra", others_long(1.5, 3, 10))
 def test_new_growth_shows_within_a_day_and_stays(extra: float) -> None:
     for start in A_WEEK:
 

@@ -18,6 +18,7 @@ from kavka.security.tls.principal import distinguished_name
 from kavka.security.tls.stores import read_store, read_trusted
 from tests.support.certificates import Certificates, connect
 from tests.support.prerequisites import require_programs, unavailable
+from tests.support.scale import others_long
 
 STORES = Path(__file__).parent / "stores"
 LEAF, CA = "CN=localhost", "CN=Test CA,O=Kavka"
@@ -159,7 +160,7 @@ SIGN = "x509 -req -in ec.csr -CA ca.crt -CAkey ca.key"
 BUNDLE = "crl2pkcs7 -nocrl -certfile root.crt -certfile ec.crt -certfile ca.crt"
 
 
-@pytest.mark.parametrize("key", ["ed25519", "rsa-pss -pkeyopt rsa_pss_keygen_md:sha256"])
+@pytest.mark.parametrize("key", others_long("ed25519", "rsa-pss -pkeyopt rsa_pss_keygen_md:sha256"))
 def test_key_types_in_every_container(
     certificates: Certificates, openssl: OpenSsl, key: str
 ) -> None:

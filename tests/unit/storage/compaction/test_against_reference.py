@@ -173,7 +173,7 @@ class RandomLog:
         return ReferencePass(job, segments, most, lambda base: self.mtimes[base] > horizon)
 
 
-@pytest.mark.parametrize("seed", sorted({*range(scaled(1_000, default=30)), 339}))
+@pytest.mark.parametrize("seed", sorted({*range(scaled(1_000, default=15)), 339}))
 def test_each_pass_matches_the_reference(tmp_path, seed):
     """With seed 339, expired tombstones have offsets that are out of order."""
     log = RandomLog(tmp_path, seed)

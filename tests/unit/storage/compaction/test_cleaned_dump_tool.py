@@ -7,16 +7,17 @@ import pytest
 
 from tests import java
 from tests.support.logs import PartitionDir
+from tests.support.scale import others_long
 from tests.unit.storage.cleaner_support import Cleaning, contents, end_transaction, put
 
 
 @pytest.mark.java
 @pytest.mark.parametrize(
     ("release", "tool"),
-    [
+    others_long(
         ("4.3", "org.apache.kafka.tools.DumpLogSegments"),
         ("2.3", "kafka.tools.DumpLogSegments"),
-    ],
+    ),
 )
 def test_kafkas_dump_tool_reads_cleaned_segments(tmp_path: Path, release: str, tool: str) -> None:
     cleaning = Cleaning(

@@ -9,15 +9,16 @@ from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_
 from kavka.storage.log.append import AppendOrigin
 from tests import java
 from tests.support.logs import PartitionDir, append
+from tests.support.scale import others_long
 
 
 @pytest.mark.java
 @pytest.mark.parametrize(
     ("release", "tool"),
-    [
+    others_long(
         ("4.3", "org.apache.kafka.tools.DumpLogSegments"),
         ("2.3", "kafka.tools.DumpLogSegments"),
-    ],
+    ),
 )
 def test_kafkas_dump_tool_reads_what_a_log_has_written(
     tmp_path: Path, release: str, tool: str
