@@ -85,6 +85,12 @@ spec:
                 fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" }
             - name: JVMFLAGS # A replaced pod has a new address, so cache lookups only briefly.
               value: -Xmx256m -Dsun.net.inetaddr.ttl=1
+          # On a busy node, the liveness probe would kill a server that is still starting.
+          startupProbe:
+            exec:
+              command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q . <&3"]
+            timeoutSeconds: 10
+            failureThreshold: 60
           livenessProbe:
             exec:
               command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q . <&3"]
