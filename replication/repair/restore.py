@@ -126,7 +126,9 @@ class Restore:
             if data is not None and may_fit:
                 self._exact[found.base_offset] = peer, first, end
                 return data if segment.has_file else b""
-        if may_fit and segment.has_file and (same := await self._same_batch(segment, found)):
+        # At a segment's end, further batches may have been cut off, or zeroed and then trimmed.
+        has_all_bytes = may_fit and found.position + found.size < segment.size
+        if has_all_bytes and segment.has_file and (same := await self._same_batch(segment, found)):
             return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")

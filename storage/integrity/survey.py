@@ -247,19 +247,31 @@ class BatchReader:
         return None
 
     def _has_lost_offset(self, batch: BatchPosition) -> bool:
-        """Return whether a zeroed sector may have taken the start of the batch's offset."""
+        """Return whether the damage before a batch may have zeroed the start of its offset."""
         zeroed = -batch.position % _SECTOR
-        if zeroed >= LOG_OVERHEAD:
+        after = self.batch_at(batch.position + batch.size)
+        if zeroed < LOG_OVERHEAD:  # a sector ends there
+            moduli = [1 << 8 * max(8 - zeroed, 0)]
+        elif self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD):  # they can end anywhere
+            moduli = [1 << 8 * kept for kept in range(8)]
+        else:
             return False
-        modulus = 1 << 8 * max(8 - zeroed, 0)
-        if after := self.batch_at(batch.position + batch.size):
+        if after:
             implied = batch.base_offset + after.base_offset - batch.last_offset - 1
-            return implied > batch.base_offset == implied % modulus
-        if batch.last_offset + 1 == self._known_end or batch.last_offset + modulus >= self._limit:
+            return any(implied > batch.base_offset == implied % each for each in moduli)
+        if batch.last_offset + 1 == self._known_end:
             return False
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
-        at = self._need(batch.position + zeroed - _SECTOR, _SECTOR)
-        return not any(self._chunk[at : at + _SECTOR])
+        if zeroed >= LOG_OVERHEAD:
+            return batch.base_offset == 0  # the log's first batch would follow no other bytes
+        has_room = batch.last_offset + moduli[0] < self._limit
+        return has_room and self._are_zeros(batch.position + zeroed - _SECTOR, _SECTOR)
+
+    def _are_zeros(self, position: int, size: int) -> bool:
+        if position < 0:
+            return False
+        at = self._need(position, size)
+        return not any(self._chunk[at : at + size])
 
     def _candidates(self, position: int, expected: int) -> Iterator[int]:
         """Yield the later positions that could start a batch, without Python code per byte."""

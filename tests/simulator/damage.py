@@ -47,7 +47,7 @@ class Damager:
         self.simulation = simulation
         self.world = simulation.world
         self.nodes = simulation.nodes
-        self.injected: dict[tuple[int, TopicPartition], tuple[int, bytes]] = {}
+        self.injected: dict[tuple[int, TopicPartition], tuple[Inode, int, bytes]] = {}
         self.count = 0
 
     def begin(self) -> None:
@@ -98,18 +98,20 @@ class Damager:
             f"on {node.broker_id}"
         )
         wrong = bytes(file.cache[batch.position : batch.position + batch.size])
-        self.injected[node.broker_id, tp] = batch.position, wrong
+        self.injected[node.broker_id, tp] = file, batch.position, wrong
         self.count += 1
         if log := node.log(tp):  # as if the records had been written minutes ago
             log.old_before = log.aging_before = log.log_end_offset
 
     def is_repaired(self) -> bool:
         """Return whether the wrong bytes are gone, and no log counts as damaged."""
-        for (number, tp), (at, wrong) in self.injected.items():
+        for (number, tp), (damaged, at, wrong) in self.injected.items():
             node = self.nodes[number]
             if not node.log(tp) or node.log(tp).is_damaged:
                 return False
-            if any(file.cache[at : at + len(wrong)] == wrong for file in segment_files(node, tp)):
+            # Zeros would also match another file's preallocated space.
+            files = [each for each in segment_files(node, tp) if any(wrong) or each is damaged]
+            if any(file.cache[at : at + len(wrong)] == wrong for file in files):
                 return False
         return True
 

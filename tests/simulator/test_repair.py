@@ -151,3 +151,20 @@ def test_a_pass_resumes_after_a_restart_and_repairs_nothing_without_damage():
     cluster.wait(lambda: second.ended_ms > 0)
     assert second.verified_bytes == 30 * BATCH
     assert node.process.broker.replicas.repairer.repaired == 0
+
+
+@pytest.mark.parametrize("is_cut", [False, True], ids=["zeroed", "cut"])
+def test_a_patch_does_not_take_a_segments_lost_end_for_a_gap(is_cut):
+    cluster = filled()
+    kill(cluster, 3)
+    fs = cluster.nodes[3].fs
+    flip(cluster, 3, 57)
+    file = fs.open(f"/data/t-0/{30:020}.log", write=True)
+    if is_cut:
+        fs.truncate(file, 28 * BATCH)
+    else:
+        fs.pwrite(file, bytes(2 * BATCH), 28 * BATCH)
+    fs.unlink(f"/data/t-0/{30:020}.index")  # so the start recovers the segment
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.nodes[3].process.broker.replicas.repairer.repaired, 60)
+    assert is_intact(cluster, 3)

@@ -87,3 +87,23 @@ def test_salvage_keeps_a_last_batch_that_the_recovery_point_confirms(tmp_path):
     stored = DamagedLog(FileSystem(), str(tmp_path / "orders-0"), NO_KEYS, Evidence(offset + 1))
     (loss,) = stored.find_losses()
     assert loss.damage.last_offset == offset - 1
+
+
+@pytest.mark.parametrize("following", [0, 3])
+def test_zeros_that_end_inside_a_sector_do_not_move_a_batch_to_offset_0(tmp_path, following):
+    home = PartitionDir(str(tmp_path / "orders-0"))
+    log = home.open()
+    for _ in range(4):
+        append(log, "v")
+    end = log.size + 8
+    assert -log.size % 512 > 12
+    for _ in range(1 + following):
+        append(log, "v")
+    log.roll()
+    append(log, "v")
+    log.abandon()
+    change(log.segments.first.path, 0, bytes(end))
+    segment = home.open(clean=False, recovery_point=6 + following).segments.first
+    segment.verify(0)
+    (found,) = segment.damage
+    assert (found.base_offset, found.last_offset) == (0, 4)
