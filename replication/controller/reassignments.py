@@ -65,7 +65,7 @@ class ReassignmentManager:
         self._cluster: ControllerContext = controller.cluster
         self._leadership = leadership
         self.on_progress: Callable[[TopicPartition], None] = lambda tp: None
-        """The callback for writes to the state znode of a partition that is being reassigned."""
+        """The callback for a reassignment that has completed, or whose state znode was written."""
         self._watched: set[TopicPartition] = set()
         self._started = Backlog[TopicPartition](controller.enqueue, self.advance)
 
@@ -225,6 +225,7 @@ class ReassignmentManager:
         async for tp in iterate_in_slices(completed):
             replicas = list(self._cluster.get(tp).replicas)
             logger.info("Reassignment completed partition=%s replicas=%s", tp, replicas)
+            self.on_progress(tp)  # it may have had no watch yet
         return [tp for tp in partitions if tp not in removing]
 
     async def _watch(self, tp: TopicPartition) -> None:
