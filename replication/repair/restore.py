@@ -126,13 +126,27 @@ class Restore:
             if data is not None and may_fit:
                 self._exact[found.base_offset] = peer, first, end
                 return data if segment.has_file else b""
-        # At a segment's end, further batches may have been cut off, or zeroed and then trimmed.
-        has_all_bytes = may_fit and found.position + found.size < segment.size
-        if has_all_bytes and segment.has_file and (same := await self._same_batch(segment, found)):
+        may_be_one_batch = may_fit and segment.has_file and self._has_all_bytes(segment, found)
+        if may_be_one_batch and (same := await self._same_batch(segment, found)):
             return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
         return b""
+
+    def _has_all_bytes(self, segment: Segment, found: Damage) -> bool:
+        """Return whether a range is as large as before the damage, though the peers have more.
+
+        At a segment's end, batches may have been cut off, or zeroed and then trimmed. Only the
+        progress of compaction can explain the difference there.
+        """
+        if found.position + found.size < segment.size:
+            return True
+        own = self._log.bounds.value
+        was_compacted = found.last_offset < own.clean_to
+        return was_compacted and all(
+            peer.bounds.clean_to < own.clean_to or peer.bounds.purged_to < own.purged_to
+            for peer in self._peers
+        )
 
     async def _read_exactly(
         self, peer: PeerReader, offset: int, end: int, room: int, overhead: int

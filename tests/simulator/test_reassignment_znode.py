@@ -12,8 +12,9 @@ pytestmark = pytest.mark.simulator
 def test_the_znode_goes_if_the_target_is_in_sync_just_after_the_start(monkeypatch):
     complete = LeaderElector.complete_reassignments
 
-    async def not_yet(*_):
-        monkeypatch.setattr(LeaderElector, "complete_reassignments", complete)
+    async def not_yet(_, partitions, batch):
+        if partitions:
+            monkeypatch.setattr(LeaderElector, "complete_reassignments", complete)
         return []
 
     cluster = Cluster()
