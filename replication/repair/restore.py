@@ -19,6 +19,7 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
 from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
@@ -63,8 +64,8 @@ class Restore:
         self._logs = logs
         self._config = config
         self._disk = logs.directories.disk_of(log.directory)
-        self._exact: dict[int, tuple[PeerReader, int, int]] = {}
-        """By the base offset of a damaged range: the replica and the offsets that fill it."""
+        self._exact: dict[Damage, tuple[PeerReader, int, int]] = {}
+        """By damaged range, which can grow meanwhile: the replica and the offsets that fill it."""
         self._is_rebuilding = False
         self.has_source = False
         """Whether another replica can serve batches that this one still cannot."""
@@ -124,10 +125,9 @@ class Restore:
                 reasons.append(str(error))
                 continue
             if data is not None and may_fit:
-                self._exact[found.base_offset] = peer, first, end
+                self._exact[found] = peer, first, end
                 return data if segment.has_file else b""
-        may_be_one_batch = may_fit and segment.has_file and self._has_all_bytes(segment, found)
-        if may_be_one_batch and (same := await self._same_batch(segment, found)):
+        if may_fit and segment.has_file and (same := await self._same_batch(segment, found)):
             return same
         if len(reasons) == len(self._peers):
             raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
@@ -165,21 +165,25 @@ class Restore:
         return b"".join(parts) if offset >= end and size == room else None
 
     async def _same_batch(self, segment: Segment, found: Damage) -> bytes:
-        """Return a replica's batch with the damaged one's offset and size, or nothing.
+        """Return a replica's batch that the damaged one's header and size identify, or nothing.
 
         The range includes the gaps around it, in which a less compacted replica has more batches.
         """
-        read = partial(read_around_errors, self._log.fs, segment.file(), 8, found.position)
-        offset = int.from_bytes(await self._disk.reads.run(read), "big")
+        read = partial(
+            read_around_errors, self._log.fs, segment.file(), HEADER_SIZE, found.position
+        )
+        damaged = read_header((await self._disk.reads.run(read)).ljust(HEADER_SIZE, b"\0"), 0)
         end = found.last_offset + 1
         size = found.size - (OVERHEAD if segment.key_id else 0)
-        if not found.base_offset <= offset < end:
+        if not found.base_offset <= damaged.base_offset < end:
             return b""
+        has_all_bytes = self._has_all_bytes(segment, found)
         for peer in self._peers:
             with suppress(NoIntactCopy):
-                for header, data in (await self._read(peer, offset, end))[:1]:
-                    if (header.base_offset, len(data)) == (offset, size):
-                        self._exact[found.base_offset] = peer, offset, header.next_offset
+                for header, data in (await self._read(peer, damaged.base_offset, end))[:1]:
+                    is_same = len(data) == size and _is_same_batch(damaged, header)
+                    if is_same and (has_all_bytes or header.next_offset == end):
+                        self._exact[found] = peer, header.base_offset, header.next_offset
                         return data
         return b""
 
@@ -291,7 +295,7 @@ class Restore:
         for found in damage:
             await self._copy_local(copy, offset, found.base_offset)
             anywhere = None, found.base_offset, found.last_offset + 1
-            exact, first, after = self._exact.get(found.base_offset, anywhere)
+            exact, first, after = self._exact.get(found, anywhere)
             await self._copy_remote(copy, exact, max(offset, first), after)
             offset = max(offset, found.last_offset + 1)
         await self._copy_local(copy, offset, end)
@@ -323,7 +327,7 @@ class Restore:
         case = rebuild_case(
             is_outdated=self._replace_from is not None,
             was_compacted=self._log.may_be_compacted or has_compacted_peer,
-            has_exact_copies=all(each.base_offset in self._exact for each in damage),
+            has_exact_copies=all(each in self._exact for each in damage),
         )
         return case.is_whole
 
@@ -404,3 +408,13 @@ class Restore:
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))
         return copy.append_as_follower(data).size
+
+
+def _is_same_batch(damaged: BatchHeader, intact: BatchHeader) -> bool:
+    """Return whether two headers are of one batch. An offset alone may be the damage's own work."""
+    has_same_times = (
+        damaged.first_timestamp == intact.first_timestamp
+        and damaged.max_timestamp == intact.max_timestamp
+    )
+    has_same_content = damaged.crc == intact.crc or has_same_times  # encryption changes the CRC
+    return damaged.base_offset == intact.base_offset and has_same_content

@@ -248,24 +248,37 @@ class BatchReader:
 
     def _has_lost_offset(self, batch: BatchPosition) -> bool:
         """Return whether the damage before a batch may have zeroed the start of its offset."""
-        zeroed = -batch.position % _SECTOR
-        after = self.batch_at(batch.position + batch.size)
-        if zeroed < LOG_OVERHEAD:  # a sector ends there
-            moduli = [1 << 8 * max(8 - zeroed, 0)]
-        elif self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD):  # they can end anywhere
+        to_sector_end = -batch.position % _SECTOR
+        # An offset without its first bytes is the true one modulo a power of 256.
+        sector_modulus = 1 << 8 * max(8 - to_sector_end, 0)
+        moduli = [sector_modulus] if to_sector_end < LOG_OVERHEAD else []
+        follows_zeros = self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD)
+        if follows_zeros:  # they can end at any byte
             moduli = [1 << 8 * kept for kept in range(8)]
-        else:
+        if not moduli:
             return False
-        if after:
+        if after := self.batch_at(batch.position + batch.size):
             implied = batch.base_offset + after.base_offset - batch.last_offset - 1
             return any(implied > batch.base_offset == implied % each for each in moduli)
         if batch.last_offset + 1 == self._known_end:
             return False
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
-        if zeroed >= LOG_OVERHEAD:
-            return batch.base_offset == 0  # the log's first batch would follow no other bytes
-        has_room = batch.last_offset + moduli[0] < self._limit
-        return has_room and self._are_zeros(batch.position + zeroed - _SECTOR, _SECTOR)
+        if follows_zeros and self._falls_short(batch, moduli):
+            return True
+        return (
+            to_sector_end < LOG_OVERHEAD
+            and batch.last_offset + sector_modulus < self._limit
+            and self._are_zeros(batch.position + to_sector_end - _SECTOR, _SECTOR)
+        )
+
+    def _falls_short(self, batch: BatchPosition, moduli: list[int]) -> bool:
+        """Return whether the file is known to have held an offset that could shrink to this one."""
+        stored_end = max(self._known_end, self._exact_end)
+        end = self._limit if stored_end < 0 else min(self._limit, stored_end)
+        is_first_of_log = batch.base_offset == 0  # which no other bytes would precede
+        return is_first_of_log or any(
+            batch.base_offset < each < end - batch.last_offset for each in moduli
+        )
 
     def _are_zeros(self, position: int, size: int) -> bool:
         if position < 0:

@@ -34,7 +34,7 @@ from tests.simulator.compacted_steps import (
     upgrade,
     was_replaced,
 )
-from tests.simulator.damage import segment_files
+from tests.simulator.damage import overwrite, segment_files
 from tests.simulator.steps import kill, pass_time, start
 
 pytestmark = pytest.mark.simulator
@@ -98,6 +98,26 @@ def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is
     start(cluster, 3)
     assert_converges(cluster, 1, 3)
     assert b"<between>" in stored(cluster, 1)
+
+
+def test_a_zeroed_first_batch_is_not_taken_for_the_obsolete_one_at_offset_0():
+    cluster = compacted(fills=False)
+    cluster.nodes[3].settings["log.cleaner.enable"] = "false"
+    restart(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    for pair in (b"key", b"<old>" * 200), (b"key", b"<new>" * 200), (b"other", b"value"):
+        append(cluster, pair)
+    for number, node in cluster.nodes.items():
+        node.process.loop.call_soon(cluster.log(number).roll)
+    churn(cluster)
+    kill(cluster, 2)
+    pass_time(cluster, 6)
+    assert b"<old>" not in stored(cluster, 1)
+    overwrite(segment_files(cluster.nodes[1], TP)[0], 0, bytes(512))
+    cluster.log(1).old_before = cluster.log(1).log_end_offset
+    scrub(cluster, 1)
+    cluster.wait(lambda: cluster.nodes[1].process.broker.replicas.repairer.repaired, 60)
+    assert b"<new>" in stored(cluster, 1)
 
 
 @pytest.mark.parametrize("has_room", [True, False])

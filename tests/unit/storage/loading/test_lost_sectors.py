@@ -90,20 +90,26 @@ def test_salvage_keeps_a_last_batch_that_the_recovery_point_confirms(tmp_path):
 
 
 @pytest.mark.parametrize("following", [0, 3])
-def test_zeros_that_end_inside_a_sector_do_not_move_a_batch_to_offset_0(tmp_path, following):
+@pytest.mark.parametrize(
+    ("before", "to_sector_end", "zeroed"),
+    [(4, range(12, 512), 8), (300, range(12, 512), 7), (1, range(1, 6), 8)],
+    ids=["offset 0", "a lower offset", "past a sector's end"],
+)
+def test_zeros_that_end_inside_a_sector_move_no_batch(
+    tmp_path, before, to_sector_end, zeroed, following
+):
     home = PartitionDir(str(tmp_path / "orders-0"))
     log = home.open()
-    for _ in range(4):
+    while log.log_end_offset < before or -log.size % 512 not in to_sector_end:
         append(log, "v")
-    end = log.size + 8
-    assert -log.size % 512 > 12
+    offset, end = log.log_end_offset, log.size + zeroed
     for _ in range(1 + following):
         append(log, "v")
     log.roll()
     append(log, "v")
     log.abandon()
     change(log.segments.first.path, 0, bytes(end))
-    segment = home.open(clean=False, recovery_point=6 + following).segments.first
+    segment = home.open(clean=False, recovery_point=offset + 2 + following).segments.first
     segment.verify(0)
     (found,) = segment.damage
-    assert (found.base_offset, found.last_offset) == (0, 4)
+    assert (found.base_offset, found.last_offset) == (0, offset)
