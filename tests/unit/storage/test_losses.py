@@ -20,7 +20,7 @@ from kavka.storage.log.truncated_files import ranges_from
 from kavka.storage.log.truncation import truncate, truncate_fully
 from tests.support.cli import run
 from tests.support.logs import DAY_MS, TP, batch, new_manager
-from tests.support.scale import others_long, scaled
+from tests.support.scale import scaled
 from tests.unit.storage.cleaner_support import end_transaction, put
 from tests.unit.storage.damage_matrix import START, Cell
 from tests.unit.storage.judges import by_check
@@ -278,7 +278,7 @@ async def test_a_replica_that_cut_intact_batches_is_not_eligible(cell, index, lo
     assert cell.manager.directories.loss(TP) is loss
 
 
-@pytest.mark.parametrize("index", others_long((1, 0), (1, 5), (1, -1), (-1, -2), (-1, -1)), ids=str)
+@pytest.mark.parametrize("index", [(1, 0), (1, 5), (1, -1), (-1, -2), (-1, -1)], ids=str)
 @filled
 async def test_all_name_the_same_offsets_for_a_flipped_header_bit(cell, index):
     segment = cell.log.segments[index[0]]
