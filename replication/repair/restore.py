@@ -19,7 +19,7 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import HEADER_SIZE, BatchHeader, read_header
+from kavka.protocol.records.batch import HEADER_SIZE, MAGIC_OFFSET, read_header
 from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
@@ -172,17 +172,19 @@ class Restore:
         read = partial(
             read_around_errors, self._log.fs, segment.file(), HEADER_SIZE, found.position
         )
-        damaged = read_header((await self._disk.reads.run(read)).ljust(HEADER_SIZE, b"\0"), 0)
+        stored = (await self._disk.reads.run(read)).ljust(HEADER_SIZE, b"\0")
+        offset = read_header(stored).base_offset
+        is_encrypted = bool(segment.key_id)
         end = found.last_offset + 1
-        size = found.size - (OVERHEAD if segment.key_id else 0)
-        if not found.base_offset <= damaged.base_offset < end:
+        size = found.size - (OVERHEAD if is_encrypted else 0)
+        if not found.base_offset <= offset < end:
             return b""
         has_all_bytes = self._has_all_bytes(segment, found)
         for peer in self._peers:
             with suppress(NoIntactCopy):
-                for header, data in (await self._read(peer, damaged.base_offset, end))[:1]:
-                    is_same = len(data) == size and _is_same_batch(damaged, header)
-                    if is_same and (has_all_bytes or header.next_offset == end):
+                for header, data in (await self._read(peer, offset, end))[:1]:
+                    fits = len(data) == size and (has_all_bytes or header.next_offset == end)
+                    if fits and _is_same_batch(stored, data, is_encrypted=is_encrypted):
                         self._exact[found] = peer, header.base_offset, header.next_offset
                         return data
         return b""
@@ -410,11 +412,19 @@ class Restore:
         return copy.append_as_follower(data).size
 
 
-def _is_same_batch(damaged: BatchHeader, intact: BatchHeader) -> bool:
-    """Return whether two headers are of one batch. An offset alone may be the damage's own work."""
-    has_same_times = (
-        damaged.first_timestamp == intact.first_timestamp
-        and damaged.max_timestamp == intact.max_timestamp
-    )
-    has_same_content = damaged.crc == intact.crc or has_same_times  # encryption changes the CRC
-    return damaged.base_offset == intact.base_offset and has_same_content
+def _is_same_batch(stored: bytes, intact: bytes, *, is_encrypted: bool) -> bool:
+    """Return whether a damaged header is that of a batch, by more than its offset.
+
+    The offset has no checksum, so the damage may have turned it into another batch's.
+    """
+    if intact[MAGIC_OFFSET] < 2:  # the offset, size and CRC precede it
+        return stored[:MAGIC_OFFSET] == intact[:MAGIC_OFFSET]
+    one, other = read_header(stored), read_header(intact)
+    if one.base_offset != other.base_offset:
+        return False
+    if is_encrypted:  # the stored CRC is that of the ciphertext
+        return (one.first_timestamp, one.max_timestamp) == (
+            other.first_timestamp,
+            other.max_timestamp,
+        )
+    return one.crc == other.crc

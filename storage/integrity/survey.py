@@ -77,7 +77,8 @@ class BatchReader:
 
     ``offset_limit`` is the first offset that the file cannot hold. ``known_end`` is a stored log
     end, and ``exact_end`` an offset that is known to follow the file's last batch.
-    ``may_be_compacted`` means that the cleaner may have rewritten the file.
+    ``may_be_compacted`` means that the cleaner may have rewritten the file, and ``is_rolled``
+    that the next segment starts at ``offset_limit``.
     """
 
     __slots__ = (
@@ -87,6 +88,7 @@ class BatchReader:
         "_exact_end",
         "_file",
         "_fs",
+        "_is_rolled",
         "_known_end",
         "_limit",
         "_may_be_compacted",
@@ -104,6 +106,7 @@ class BatchReader:
         exact_end: int = -1,
         *,
         may_be_compacted: bool = False,
+        is_rolled: bool = False,
     ) -> None:
         self._fs = fs
         self._file = file
@@ -113,6 +116,7 @@ class BatchReader:
         self._known_end = known_end
         self._exact_end = exact_end
         self._may_be_compacted = may_be_compacted
+        self._is_rolled = is_rolled
         self._chunk = b""
         self._start = 0  # file position of the chunk
         self._read_size = _FIRST_READ
@@ -273,12 +277,12 @@ class BatchReader:
 
     def _falls_short(self, batch: BatchPosition, moduli: list[int]) -> bool:
         """Return whether the file is known to have held an offset that could shrink to this one."""
-        stored_end = max(self._known_end, self._exact_end)
-        end = self._limit if stored_end < 0 else min(self._limit, stored_end)
-        is_first_of_log = batch.base_offset == 0  # which no other bytes would precede
-        return is_first_of_log or any(
-            batch.base_offset < each < end - batch.last_offset for each in moduli
-        )
+        if batch.base_offset == 0:  # no other bytes would precede the log's first batch
+            return True
+        if batch.position + batch.size < self._end:  # further damage may have the higher offsets
+            return False
+        end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
+        return any(batch.base_offset < each < end - batch.last_offset for each in moduli)
 
     def _are_zeros(self, position: int, size: int) -> bool:
         if position < 0:

@@ -116,6 +116,7 @@ class SegmentReader(SegmentFile):
             self.known_end,
             self.exact_end,
             may_be_compacted=self.may_be_compacted,
+            is_rolled=self.next_base is not None,
         )
 
     def anchor(self, offset: int) -> tuple[int, int]:

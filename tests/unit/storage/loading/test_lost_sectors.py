@@ -4,6 +4,7 @@ import pytest
 
 from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import FileSystem
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.salvage.damaged_log import DamagedLog
 from tests.support.logs import PartitionDir, append
@@ -113,3 +114,19 @@ def test_zeros_that_end_inside_a_sector_move_no_batch(
     segment.verify(0)
     (found,) = segment.damage
     assert (found.base_offset, found.last_offset) == (0, offset)
+
+
+@pytest.mark.parametrize(
+    ("count", "zeroed"), [(400, [(17, 18), (20, 21)]), (20, [(17, 18)])], ids=["between", "last"]
+)
+def test_an_intact_batch_after_zeros_is_kept(tmp_path, count, zeroed):
+    log = PartitionDir(str(tmp_path / "orders-0")).open()
+    for _ in range(count):
+        append(log, "v")
+    segment, size = log.segments.first, log.size // count
+    if len(zeroed) > 1:
+        log.roll()
+    for first, last in zeroed:
+        change(segment.path, first * size, bytes((last + 1 - first) * size))
+    found = [each for each in segment.reader().survey(0, 0) if isinstance(each, Damage)]
+    assert [(each.base_offset, each.last_offset) for each in found] == zeroed
