@@ -118,6 +118,8 @@ def _stop_event() -> threading.Event:
 
 def _supervise(first_step: str, program: str, *arguments: str) -> int:
     platform.adopt_orphans()
+    # A shell's background job ignores SIGINT, and the command would inherit that.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     path = shutil.which(program) or program  # on Windows, npm and mvn are .cmd files
     try:
         command = subprocess.Popen(
