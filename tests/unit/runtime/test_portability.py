@@ -23,7 +23,7 @@ PORTABLE = {
         SO_ERROR SO_KEEPALIVE SO_RCVBUF SO_SNDBUF TCP_NODELAY create_connection create_server
         gaierror getaddrinfo getfqdn gethostname has_dualstack_ipv6 inet_aton inet_ntop inet_pton
         socket socketpair timeout EAI_AGAIN EAI_NONAME SO_LINGER""",
-    "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals getsignal signal",
+    "signal": "SIGINT SIGTERM SIG_DFL SIG_IGN Signals default_int_handler getsignal signal",
     "select": "select",
     "mmap": "ACCESS_COPY ACCESS_READ ACCESS_WRITE PAGESIZE mmap",
     "time": """gmtime localtime monotonic monotonic_ns perf_counter perf_counter_ns process_time
