@@ -19,13 +19,13 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import HEADER_SIZE, MAGIC_OFFSET, read_header
+from kavka.protocol.records.batch import read_header
 from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
-from kavka.storage.encryption.batches import OVERHEAD
+from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
@@ -114,30 +114,32 @@ class Restore:
 
     async def _exact_copy(self, segment: Segment, found: Damage) -> bytes:
         """Return a replica's batches that fill the range exactly, or nothing if all differ."""
-        first, end = max(found.base_offset, self._log.log_start_offset), found.last_offset + 1
+        first = max(found.base_offset, self._log.log_start_offset)
+        end = found.last_offset + 1
         overhead = OVERHEAD if segment.has_file and segment.key_id else 0
-        may_fit = found.size > 0 and found.reason != MISSING_END
-        reasons = []
+        is_size_known = found.size > 0 and found.reason != MISSING_END
+        failures = []
         for peer in self._peers:
             try:
                 data = await self._read_exactly(peer, first, end, found.size, overhead)
             except NoIntactCopy as error:
-                reasons.append(str(error))
+                failures.append(str(error))
                 continue
-            if data is not None and may_fit:
+            if data is not None and is_size_known:
                 self._exact[found] = peer, first, end
-                return data if segment.has_file else b""
-        if may_fit and segment.has_file and (same := await self._same_batch(segment, found)):
+                return data if segment.has_file else b""  # without a file, only a rebuild helps
+        may_be_one_batch = is_size_known and segment.has_file
+        if may_be_one_batch and (same := await self._same_batch(segment, found)):
             return same
-        if len(reasons) == len(self._peers):
-            raise NoIntactCopy("; ".join(reasons) or "no other replica is online")
+        if len(failures) == len(self._peers):
+            raise NoIntactCopy("; ".join(failures) or "no other replica is online")
         return b""
 
     def _has_all_bytes(self, segment: Segment, found: Damage) -> bool:
         """Return whether a range is as large as before the damage, though the peers have more.
 
-        At a segment's end, batches may have been cut off, or zeroed and then trimmed. Only the
-        progress of compaction can explain the difference there.
+        At a segment's end, batches may have been cut off. Only the progress of compaction can
+        explain the difference there, and loading has found no trace of a longer file.
         """
         if found.position + found.size < segment.size:
             return True
@@ -169,14 +171,11 @@ class Restore:
 
         The range includes the gaps around it, in which a less compacted replica has more batches.
         """
-        read = partial(
-            read_around_errors, self._log.fs, segment.file(), HEADER_SIZE, found.position
-        )
-        stored = (await self._disk.reads.run(read)).ljust(HEADER_SIZE, b"\0")
-        offset = read_header(stored).base_offset
-        is_encrypted = bool(segment.key_id)
+        read = partial(read_around_errors, self._log.fs, segment.file(), FRONT_SIZE, found.position)
+        front = (await self._disk.reads.run(read)).ljust(FRONT_SIZE, b"\0")
+        offset = read_header(front).base_offset
         end = found.last_offset + 1
-        size = found.size - (OVERHEAD if is_encrypted else 0)
+        size = found.size - (OVERHEAD if segment.key_id else 0)
         if not found.base_offset <= offset < end:
             return b""
         has_all_bytes = self._has_all_bytes(segment, found)
@@ -184,7 +183,7 @@ class Restore:
             with suppress(NoIntactCopy):
                 for header, data in (await self._read(peer, offset, end))[:1]:
                     fits = len(data) == size and (has_all_bytes or header.next_offset == end)
-                    if fits and _is_same_batch(stored, data, is_encrypted=is_encrypted):
+                    if fits and segment.is_same_batch(front, data):
                         self._exact[found] = peer, header.base_offset, header.next_offset
                         return data
         return b""
@@ -410,21 +409,3 @@ class Restore:
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))
         return copy.append_as_follower(data).size
-
-
-def _is_same_batch(stored: bytes, intact: bytes, *, is_encrypted: bool) -> bool:
-    """Return whether a damaged header is that of a batch, by more than its offset.
-
-    The offset has no checksum, so the damage may have turned it into another batch's.
-    """
-    if intact[MAGIC_OFFSET] < 2:  # the offset, size and CRC precede it
-        return stored[:MAGIC_OFFSET] == intact[:MAGIC_OFFSET]
-    one, other = read_header(stored), read_header(intact)
-    if one.base_offset != other.base_offset:
-        return False
-    if is_encrypted:  # the stored CRC is that of the ciphertext
-        return (one.first_timestamp, one.max_timestamp) == (
-            other.first_timestamp,
-            other.max_timestamp,
-        )
-    return one.crc == other.crc

@@ -67,6 +67,19 @@ def encrypt(parts: Iterable[Buffer], keys: Keyring, key: Key) -> list[Buffer]:
     return written
 
 
+def crc_with_nonce_of(stored: Buffer, batch: Buffer, key: Key) -> int:
+    """Return the CRC that ``batch`` has if it is encrypted with the nonce of ``stored``.
+
+    That identifies a damaged batch. The ciphertext reuses a nonce, so it must not be stored.
+    """
+    *_, run, count = _FRONT.unpack_from(stored)
+    offset, length, epoch, _, rest = _HEADER.unpack_from(batch)
+    before = _BEFORE_CRC.pack(offset, length + OVERHEAD, epoch, ENCRYPTED)
+    behind = rest + key.id + run + count
+    encrypted = key.ciphers[run].encrypt(count, memoryview(batch)[HEADER_SIZE:], before + behind)
+    return crc32c(encrypted, crc32c(behind, CRC_OF_FORMAT))
+
+
 def decrypt(data: Buffer, keys: Keyring) -> bytes:
     """Decrypt the complete batches in ``data``, all of which must be encrypted.
 

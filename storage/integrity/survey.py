@@ -27,6 +27,7 @@ BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
+_OFFSET_MODULI: Final = tuple(256**kept for kept in range(8))  # by the bytes that an offset keeps
 _HOLE_MARGIN: Final = 1 << 16  # the part of a reported hole that is read nevertheless
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
 
@@ -70,6 +71,18 @@ def read_around_errors(fs: FileSystem, file: File, size: int, position: int) -> 
     if unreadable == len(pages):
         raise failure
     return b"".join(pages)[position - start : position - start + size]
+
+
+def _sector_moduli(batch: BatchPosition) -> tuple[int, ...]:
+    """Return the modulus of a batch's offset if a sector ends at or just after its start."""
+    to_sector_end = -batch.position % _SECTOR
+    return (256 ** max(8 - to_sector_end, 0),) if to_sector_end < LOG_OVERHEAD else ()
+
+
+def _falls_behind(batch: BatchPosition, previous: BatchPosition) -> bool:
+    """Return whether a batch directly follows another one, but has no higher offsets."""
+    is_next = batch.position == previous.position + previous.size
+    return is_next and batch.base_offset <= previous.last_offset
 
 
 class BatchReader:
@@ -235,54 +248,67 @@ class BatchReader:
         damaged = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
-        for at in self._candidates(position, expected):
-            batch = self.batch_at(at)
-            if batch is None or batch.base_offset >= self._limit or self.flaw(batch, expected):
-                continue
+        doubted = None  # the latest batch whose offset may be too low
+        for batch in self._valid_batches_after(position, expected):
             previous = batch.base_offset - 1, batch.leader_epoch
             if damaged is not None and previous == (damaged.last_offset, damaged.leader_epoch):
                 return batch
-            if not self._has_lost_offset(batch) and (
-                damaged is None
-                or at >= position + damaged.size
-                or self._checksum_ok(damaged._replace(size=at - position))
-            ):
+            if self._has_lost_offset(batch) or (doubted and _falls_behind(batch, doubted)):
+                doubted = batch
+            elif damaged is None or self._ends_before(damaged, batch.position):
                 return batch
         return None
 
+    def _ends_before(self, damaged: BatchPosition, position: int) -> bool:
+        """Return whether a batch's stated length, or else its CRC, ends it by ``position``."""
+        size = position - damaged.position
+        return size >= damaged.size or self._checksum_ok(damaged._replace(size=size))
+
+    def _valid_batches_after(self, position: int, expected: int) -> Iterator[BatchPosition]:
+        """Yield the batches without a flaw that start at any byte after ``position``."""
+        for at in self._candidates(position, expected):
+            batch = self.batch_at(at)
+            if batch and batch.base_offset < self._limit and not self.flaw(batch, expected):
+                yield batch
+
     def _has_lost_offset(self, batch: BatchPosition) -> bool:
-        """Return whether the damage before a batch may have zeroed the start of its offset."""
-        to_sector_end = -batch.position % _SECTOR
-        # An offset without its first bytes is the true one modulo a power of 256.
-        sector_modulus = 1 << 8 * max(8 - to_sector_end, 0)
-        moduli = [sector_modulus] if to_sector_end < LOG_OVERHEAD else []
+        """Return whether the damage before a batch may have zeroed the start of its offset.
+
+        An offset without its first bytes is the true one modulo a power of 256.
+        """
         follows_zeros = self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD)
-        if follows_zeros:  # they can end at any byte
-            moduli = [1 << 8 * kept for kept in range(8)]
+        # Zeros can end at any byte, and other damage is only suspected up to a sector's end.
+        moduli = _OFFSET_MODULI if follows_zeros else _sector_moduli(batch)
         if not moduli:
             return False
+        next_offset = batch.last_offset + 1
         if after := self.batch_at(batch.position + batch.size):
-            implied = batch.base_offset + after.base_offset - batch.last_offset - 1
-            return any(implied > batch.base_offset == implied % each for each in moduli)
-        if batch.last_offset + 1 == self._known_end:
+            implied = batch.base_offset + after.base_offset - next_offset
+            if any(implied > batch.base_offset == implied % each for each in moduli):
+                return True
+            if after.base_offset == next_offset or not self.flaw(after, next_offset):
+                return False
+        if next_offset == self._known_end:
             return False
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
-        if follows_zeros and self._falls_short(batch, moduli):
-            return True
-        return (
-            to_sector_end < LOG_OVERHEAD
-            and batch.last_offset + sector_modulus < self._limit
-            and self._are_zeros(batch.position + to_sector_end - _SECTOR, _SECTOR)
-        )
+        return (follows_zeros and self._falls_short(batch)) or self._follows_lost_sector(batch)
 
-    def _falls_short(self, batch: BatchPosition, moduli: list[int]) -> bool:
-        """Return whether the file is known to have held an offset that could shrink to this one."""
+    def _falls_short(self, batch: BatchPosition) -> bool:
+        """Return whether the batch's place may have held an offset that shrinks to this one."""
         if batch.base_offset == 0:  # no other bytes would precede the log's first batch
             return True
-        if batch.position + batch.size < self._end:  # further damage may have the higher offsets
-            return False
-        end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
-        return any(batch.base_offset < each < end - batch.last_offset for each in moduli)
+        later = self._valid_batches_after(batch.position + batch.size, batch.last_offset + 1)
+        if following := next(later, None):
+            end = following.base_offset
+        else:
+            end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
+        return any(batch.base_offset < each < end - batch.last_offset for each in _OFFSET_MODULI)
+
+    def _follows_lost_sector(self, batch: BatchPosition) -> bool:
+        """Return whether a zeroed sector ends in the batch's offset, which may have been higher."""
+        has_room = any(batch.last_offset + each < self._limit for each in _sector_moduli(batch))
+        sector = batch.position + -batch.position % _SECTOR - _SECTOR
+        return has_room and self._are_zeros(sector, _SECTOR)
 
     def _are_zeros(self, position: int, size: int) -> bool:
         if position < 0:

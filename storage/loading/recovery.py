@@ -210,12 +210,16 @@ class LogRecovery:
             segment.damage, segment.size = segment.damage[:-1], rest.position
             segment.cut_file()
         elif is_loss:
-            self._mark_lost_end(segments, segment, rest)
+            self._mark_lost_end(segments, segment, rest, was_longer)
 
-    def _mark_lost_end(self, segments: Segments, segment: Segment, rest: Damage) -> None:
+    def _mark_lost_end(
+        self, segments: Segments, segment: Segment, rest: Damage, was_longer: bool
+    ) -> None:
         """Mark a loss at a segment's end, with the transactions whose outcome it makes unknown."""
         witnesses = self.witnesses
-        is_missing = not rest.size or any(map(rest.includes, witnesses.orphans))
+        # Unless it is marked as missing, a repair could take the end for a gap of compaction.
+        was_cut = segment.may_be_compacted and (was_longer or witnesses.is_known_end(rest))
+        is_missing = not rest.size or was_cut or any(map(rest.includes, witnesses.orphans))
         if not (is_missing or witnesses.may_hide_segment(segment, rest)):
             return
         unknown_from = witnesses.unreplayed_in(rest)

@@ -88,6 +88,8 @@ def _rewind(segment: Segment, start: Savepoint | None) -> int:
 def _without_zeros(found: Damage, segment: Segment, reader: BatchReader, expected: int) -> Damage:
     """Return a damaged range without the preallocated zeros at the end of the file."""
     size = reader.data_end(found.position, expected) - found.position
+    if size and segment.may_be_compacted:
+        return found  # only the zeros tell lost batches from a gap that compaction has left
     is_rolled = segment.next_base is not None
     if is_rolled and (batch := reader.batch_at(found.position)):
         size = max(size, batch.size)  # it may end in zeros, and a patch needs its size

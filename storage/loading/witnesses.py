@@ -88,6 +88,10 @@ class Witnesses:
         """Return ``unreplayed_from`` of the known ranges in ``found``, which may have grown."""
         return [since for at, since in self.known.items() if since >= 0 and found.includes(at)]
 
+    def is_known_end(self, found: Damage) -> bool:
+        """Return whether the last run knew that bytes are missing at the end of ``found``."""
+        return found.last_offset > found.base_offset and found.last_offset in self.known
+
     def vouch_for_end(self, segment: Segment) -> None:
         """Tell a segment where the log ends, so that it can verify the last batch's offset."""
         segment.known_end = self.evidence.known_end

@@ -16,6 +16,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment_reader import MISSING_END
 from kavka.storage.log.segments import Segments
 
 log = get_logger("kavka.storage.log.damage")
@@ -68,7 +69,11 @@ def report_damage(partition: TopicPartition, path: str, found: Damage, end_offse
 
 def save_damage(fs: FileSystem, directory: str, segments: Segments, *, sync: bool = False) -> bool:
     """Write or remove the file, and return whether that worked. Unsaved damage is found again."""
-    known = {each.base_offset: each.unreplayed_from for one in segments for each in one.damage}
+    known = {}
+    for found in (each for segment in segments for each in segment.damage):
+        known[found.base_offset] = found.unreplayed_from
+        if found.size and found.reason == MISSING_END:  # its bytes alone show only the damage
+            known.setdefault(found.last_offset, -1)
     with suppress(OSError):
         write_damage(fs, directory, known, sync=sync)
         return True
@@ -85,7 +90,10 @@ def write_damage(fs: FileSystem, directory: str, known: dict[int, int], *, sync:
 
 
 def read_damage(fs: FileSystem, directory: str) -> dict[int, int]:
-    """Return the ``unreplayed_from`` of each stored range by its base offset. Raises OSError."""
+    """Return the ``unreplayed_from`` of each stored range by its base offset. Raises OSError.
+
+    A range whose end is missing after its damaged bytes has a second entry, for its last offset.
+    """
     found = {}
     with suppress(FileNotFoundError):
         for line in fs.read_bytes(os.path.join(directory, DAMAGE_FILE)).splitlines():

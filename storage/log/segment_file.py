@@ -38,8 +38,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from kavka.config.limits import ENCRYPTED_READ_BYTES_MAX
-from kavka.protocol.records.batch import LOG_OVERHEAD
-from kavka.storage.encryption.batches import FRONT_SIZE, encrypt, key_id_of
+from kavka.protocol.records.batch import LOG_OVERHEAD, MAGIC_OFFSET, read_header
+from kavka.storage.encryption.batches import FRONT_SIZE, crc_with_nonce_of, encrypt, key_id_of
 from kavka.storage.encryption.keys import NO_KEYS, Key, Keyring, id_of
 from kavka.storage.fs import PAGE_SIZE, Buffer, File, FileSystem
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
@@ -249,6 +249,18 @@ class SegmentFile:
         """Return batches in the form of the segment's own, encrypted with the same key or not."""
         key = self._keys.get(self.key_id)
         return batches if key is None else b"".join(encrypt((batches,), self._keys, key))
+
+    def is_same_batch(self, front: bytes, intact: bytes) -> bool:
+        """Return whether a damaged batch, of which ``front`` is the start, was ``intact``.
+
+        The CRC decides, because the damage may have turned the offset into another batch's.
+        """
+        if intact[MAGIC_OFFSET] < 2:  # the offset, size and CRC precede it
+            return front[:MAGIC_OFFSET] == intact[:MAGIC_OFFSET]
+        stored, other = read_header(front), read_header(intact)
+        key = self._keys.get(self.key_id)
+        crc = other.crc if key is None else crc_with_nonce_of(front, intact, key)
+        return (stored.base_offset, stored.crc) == (other.base_offset, crc)
 
     def slice(self, position: int, size: int, offset: int) -> FetchSlice:
         """Return a slice of ``size`` bytes of the file, starting at ``position``.

@@ -9,9 +9,13 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
+from kavka.protocol.records.batch import Record, read_header
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
+from kavka.storage.encryption.batches import FRONT_SIZE
 from kavka.storage.log.compaction_bounds import StoredBounds
+from tests import encryption
+from tests.simulator import compacted_steps as steps
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.cluster import TP
 from tests.simulator.compacted_steps import (
@@ -32,6 +36,7 @@ from tests.simulator.compacted_steps import (
     spoil,
     stored,
     upgrade,
+    values,
     was_replaced,
 )
 from tests.simulator.damage import overwrite, segment_files
@@ -100,24 +105,86 @@ def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is
     assert b"<between>" in stored(cluster, 1)
 
 
-def test_a_zeroed_first_batch_is_not_taken_for_the_obsolete_one_at_offset_0():
-    cluster = compacted(fills=False)
+def with_less_compacted_follower(*pairs, **settings):
+    """Return a cluster whose first segments hold ``pairs``. Only broker 1 has compacted them."""
+    cluster = compacted(fills=False, **settings)
     cluster.nodes[3].settings["log.cleaner.enable"] = "false"
     restart(cluster, 3)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
-    for pair in (b"key", b"<old>" * 200), (b"key", b"<new>" * 200), (b"other", b"value"):
+    for pair in pairs:
         append(cluster, pair)
     for number, node in cluster.nodes.items():
         node.process.loop.call_soon(cluster.log(number).roll)
     churn(cluster)
     kill(cluster, 2)
     pass_time(cluster, 6)
+    return cluster
+
+
+def wait_for_repair(cluster, number):
+    scrub(cluster, number)
+    cluster.wait(lambda: cluster.nodes[number].process.broker.replicas.repairer.repaired, 60)
+
+
+def test_a_zeroed_first_batch_is_not_taken_for_the_obsolete_one_at_offset_0():
+    cluster = with_less_compacted_follower(
+        (b"key", b"<old>" * 200), (b"key", b"<new>" * 200), (b"other", b"value")
+    )
     assert b"<old>" not in stored(cluster, 1)
     overwrite(segment_files(cluster.nodes[1], TP)[0], 0, bytes(512))
     cluster.log(1).old_before = cluster.log(1).log_end_offset
-    scrub(cluster, 1)
-    cluster.wait(lambda: cluster.nodes[1].process.broker.replicas.repairer.repaired, 60)
+    wait_for_repair(cluster, 1)
     assert b"<new>" in stored(cluster, 1)
+
+
+@pytest.mark.parametrize("has_wrong_offset", [True, False])
+def test_an_encrypted_batch_is_told_from_an_obsolete_one_with_its_timestamp(
+    has_wrong_offset, monkeypatch
+):
+    monkeypatch.setattr(steps, "Record", lambda index, _, *pair: Record(index, 1, *pair))
+    cluster = with_less_compacted_follower(
+        (b"key", b"<old>"),
+        (b"key", b"<new>"),
+        (b"other", b"value"),
+        log_encryption_enable="true",
+        log_encryption_key_location=encryption.ONE,
+    )
+    first = segment_files(cluster.nodes[1], TP)[0]
+    assert read_header(first.content()).base_offset == 1
+    if has_wrong_offset:
+        overwrite(first, 0, bytes(8))
+    overwrite(first, FRONT_SIZE, b"damaged")
+    cluster.log(1).old_before = cluster.log(1).log_end_offset
+    wait_for_repair(cluster, 1)
+    assert values(cluster.log(1))[b"key"] == b"<new>"
+    is_patched = first in segment_files(cluster.nodes[1], TP)
+    assert is_patched != has_wrong_offset
+
+
+@pytest.mark.parametrize("starts", [1, 2])
+@pytest.mark.parametrize("is_cut", [False, True], ids=["zeroed", "cut"])
+def test_compaction_does_not_explain_a_segments_lost_end(is_cut, starts):
+    cluster = with_less_compacted_follower(
+        (b"key", b"<old>"),
+        (b"key", b"<damaged>" * 500),
+        (b"last", b"<lost>"),
+        log_segment_bytes="6000",
+    )
+    file = spoil(cluster, 1, b"<damaged>")
+    fs, path = cluster.nodes[1].fs, cluster.log(1).segments.first.path
+    kept = read_header(file.content()).size
+    kill(cluster, 1, 3)
+    if is_cut:  # the index still lists the lost batch
+        fs.truncate(fs.open(path, write=True), kept)
+    else:
+        overwrite(file, kept, bytes(len(file.content()) - kept))
+        fs.unlink(path.replace(".log", ".index"))  # so the start recovers the segment
+    for _ in range(starts - 1):
+        start(cluster, 1)
+        kill(cluster, 1)
+    start(cluster, 1, 3)
+    wait_for_repair(cluster, 1)
+    assert values(cluster.log(1))[b"last"] == b"<lost>"
 
 
 @pytest.mark.parametrize("has_room", [True, False])

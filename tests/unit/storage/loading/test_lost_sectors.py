@@ -130,3 +130,18 @@ def test_an_intact_batch_after_zeros_is_kept(tmp_path, count, zeroed):
         change(segment.path, first * size, bytes((last + 1 - first) * size))
     found = [each for each in segment.reader().survey(0, 0) if isinstance(each, Damage)]
     assert [(each.base_offset, each.last_offset) for each in found] == zeroed
+
+
+@pytest.mark.parametrize("following", [0, 5])
+@pytest.mark.parametrize("next_zeroed", [8, 40], ids=["next offset", "next header"])
+def test_further_damage_does_not_confirm_a_partly_zeroed_offset(tmp_path, next_zeroed, following):
+    log = PartitionDir(str(tmp_path / "orders-0")).open()
+    for _ in range(302 + following):
+        append(log, "v")
+    segment, size = log.segments.first, log.size // log.log_end_offset
+    log.roll()
+    change(segment.path, 0, bytes(300 * size + 7))  # offset 300 now reads as 44
+    change(segment.path, 301 * size, bytes(next_zeroed))
+    (found, *intact) = segment.reader().survey(0, 0)
+    assert (found.base_offset, found.last_offset) == (0, 301)
+    assert [each.base_offset for each in intact] == [*range(302, 302 + following)]
