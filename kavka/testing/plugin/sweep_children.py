@@ -9,10 +9,11 @@ from functools import wraps
 from multiprocessing.process import BaseProcess
 from typing import Any, Final, TypeAlias
 
+from kavka.testing.sweep.supervisor import SHELL_SIGNAL_BASE
+
 _Child: TypeAlias = "subprocess.Popen[Any] | BaseProcess"
 
 _STOP_SIGNALS: Final = ("SIGHUP", "SIGINT", "SIGKILL", "SIGPIPE", "SIGTERM")
-_SHELL_SIGNAL_BASE: Final = 128  # a shell or a JVM adds it to the number of the signal
 _WORDS_SHOWN: Final = 3
 _PLAIN_WORD: Final = re.compile(r"[A-Za-z_.-]+|python[\d.]+")
 
@@ -74,7 +75,7 @@ def _status(child: _Child) -> int | None:
 
 def _is_from_stop_signal(status: int) -> bool:
     numbers = [each for each in signal.Signals if each.name in _STOP_SIGNALS]
-    return -status in numbers or status - _SHELL_SIGNAL_BASE in numbers
+    return -status in numbers or status - SHELL_SIGNAL_BASE in numbers
 
 
 def _name(child: _Child) -> str:

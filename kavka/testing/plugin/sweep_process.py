@@ -101,5 +101,5 @@ class Launcher:
             output,
             must_stop=lambda: real_monotonic() > deadline,
             directory=self._directory,
-            interrupt=True,
+            is_pytest=True,
         )

@@ -1,4 +1,4 @@
-"""The process that runs a test command, and then ends all processes that the command has started.
+"""The process that runs a test command, and then ends the processes that the command has started.
 
 It stops the command early when its own standard input closes. So the same path serves a time
 limit, Ctrl-C, and a sweep that was killed.
@@ -22,7 +22,8 @@ from kavka.runtime import platform
 EXIT_SECONDS: Final = 5.0  # for a process to clean up, before it gets the next signal
 _POLL_SECONDS: Final = 0.25
 _CANNOT_RUN: Final = 127  # as in a shell
-_INTERRUPT, _TERMINATE = "interrupt", "terminate"
+SHELL_SIGNAL_BASE: Final = 128  # a shell or a JVM adds it to the number of a signal
+_PYTEST, _COMMAND = "pytest", "command"
 
 
 def run(
@@ -32,16 +33,16 @@ def run(
     must_stop: Callable[[], bool],
     *,
     directory: Path | None = None,
-    interrupt: bool = False,
+    is_pytest: bool = False,
 ) -> int | None:
     """Run a command under a supervisor. Return its ``returncode``, or None if it had to stop.
 
-    With ``interrupt``, a command that has to stop first gets SIGINT, on which pytest tears its
-    fixtures down.
+    With ``is_pytest``, a command that has to stop first gets SIGINT, on which pytest tears its
+    fixtures down. Its daemons are spared, because a fixture may share them between runs.
     """
     with output.open("wb") as file:
         supervisor = subprocess.Popen(
-            [*_supervisor_command(), _INTERRUPT if interrupt else _TERMINATE, *command],
+            [*_supervisor_command(), _PYTEST if is_pytest else _COMMAND, *command],
             cwd=directory,
             env=environment,
             stdin=subprocess.PIPE,
@@ -73,8 +74,9 @@ def _supervisor_command() -> list[str]:
 class _Descendants:
     """The processes below this one. They are remembered, since only Linux lets it adopt orphans."""
 
-    def __init__(self, command: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, command: "subprocess.Popen[bytes]", *, spares_daemons: bool) -> None:
         self._command = command
+        self._spares_daemons = spares_daemons
         self._known: set[psutil.Process] = set()
 
     def refresh(self) -> None:
@@ -89,14 +91,24 @@ class _Descendants:
             process.wait(0)
         return bool(process.is_running())
 
+    def _is_daemon(self, process: psutil.Process) -> bool:
+        """Return whether a process has left the command's process group. Windows has none."""
+        if platform.WINDOWS:
+            return bool(process.pid != self._command.pid)
+        with suppress(ProcessLookupError):
+            return os.getpgid(process.pid) != self._command.pid
+        return False
+
     def end(self) -> None:
         """Terminate all, and kill those that remain or were started meanwhile."""
         for stop in (psutil.Process.terminate, psutil.Process.kill, psutil.Process.kill):
             self.refresh()
-            for each in self._known:
+            spared = filter(self._is_daemon, self._known) if self._spares_daemons else ()
+            ending = self._known.difference(spared)
+            for each in ending:
                 with suppress(psutil.Error):
                     stop(each)
-            psutil.wait_procs(self._known, EXIT_SECONDS)
+            psutil.wait_procs(ending, EXIT_SECONDS)
         if not platform.WINDOWS:  # on macOS, an orphan may never have been seen
             with suppress(ProcessLookupError, PermissionError):  # none is left
                 os.killpg(self._command.pid, signal.SIGKILL)
@@ -116,10 +128,11 @@ def _stop_event() -> threading.Event:
     return stop
 
 
-def _supervise(first_step: str, program: str, *arguments: str) -> int:
+def _supervise(kind: str, program: str, *arguments: str) -> int:
+    is_pytest = kind == _PYTEST
     platform.adopt_orphans()
-    # A shell's background job ignores SIGINT, and the command would inherit that.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
+    if is_pytest:  # a shell's background job ignores SIGINT, and the command would inherit that
+        signal.signal(signal.SIGINT, signal.default_int_handler)
     path = shutil.which(program) or program  # on Windows, npm and mvn are .cmd files
     try:
         command = subprocess.Popen(
@@ -129,13 +142,13 @@ def _supervise(first_step: str, program: str, *arguments: str) -> int:
         print(f"Cannot run {program}: {error.strerror}", file=sys.stderr)
         return _CANNOT_RUN
     stop = _stop_event()
-    descendants = _Descendants(command)
+    descendants = _Descendants(command, spares_daemons=is_pytest)
     while command.returncode is None and not stop.is_set():
         descendants.refresh()
         with suppress(subprocess.TimeoutExpired):
             command.wait(_POLL_SECONDS)
     status = -signal.SIGTERM if command.returncode is None else command.returncode
-    if first_step == _INTERRUPT and not platform.WINDOWS:
+    if is_pytest and not platform.WINDOWS:
         command.send_signal(signal.SIGINT)  # does nothing if the command has ended
         with suppress(subprocess.TimeoutExpired):
             command.wait(EXIT_SECONDS)

@@ -20,7 +20,6 @@ from kavka.testing.fixtures.broker import Kavka
 from kavka.testing.server.ephemeral import ControlServer
 from kavka.testing.sweep import supervisor
 
-_SIGNAL_STATUS: Final = 128  # a shell adds the number of the signal
 _VARIABLES: Final = {
     "bootstrap_servers": "KAVKA_BOOTSTRAP_SERVER",
     "control": "KAVKA_CONTROL_URL",
@@ -114,7 +113,7 @@ class Launcher(NamedTuple):
 
 def _as_in_a_shell(returncode: int | None) -> int | None:
     if returncode is not None and returncode < 0:
-        return _SIGNAL_STATUS - returncode
+        return supervisor.SHELL_SIGNAL_BASE - returncode
     return returncode
 
 

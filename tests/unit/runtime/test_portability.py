@@ -48,7 +48,7 @@ EXCEPTIONS = {
     "management/instances/systemd.py": {"os.getuid"},
     # On Windows, a run of a sweep is ended at once, and without its process group.
     "kavka/testing/plugin/sweep_run.py": {"os.kill"},
-    "kavka/testing/sweep/supervisor.py": {"os.killpg", "signal.SIGKILL"},
+    "kavka/testing/sweep/supervisor.py": {"os.getpgid", "os.killpg", "signal.SIGKILL"},
     # These run only in the container image.
     "config/volumes.py": {"/proc", "os.getuid"},
     "kavka/cli/image/server_tools.py": {"os.execv", "os.posix_spawn"},
