@@ -1,11 +1,12 @@
 """The amount of records that a producer writes at once, which grows during a bulk load.
 
 A producer waits for one write before it starts the next, so that it can stop at a failed record. On
-a long link, its rate therefore depends on the size of a write, which has a batch for each of
+a long link, its rate therefore depends on the size of a write, which can have a batch for each of
 several partitions.
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Final
@@ -21,6 +22,7 @@ _WRITE_BYTES_MAX: Final = 4 << 20
 # A quota lets ten seconds' worth of bytes pass before it throttles. After a write of twice as many,
 # the pause is still shorter than the request timeout.
 _SHARE_OF_WRITTEN: Final = 2
+_DISTANT_SECONDS: Final = 0.02  # for the fastest write
 _REQUEST_LIMIT: Final = "socket.request.max.bytes"
 _LOOKUP_SECONDS: Final = 3.0
 
@@ -38,6 +40,7 @@ class WriteSizer:
         self._wanted = min(wanted_bytes, _WRITE_BYTES_MAX)
         self._now = asyncio.get_running_loop().time
         self._written = 0
+        self._fastest = math.inf
         self._lookup: asyncio.Task[Window] | None = None
         self.limit = min(safe_bytes, STICKY_BYTES)
 
@@ -58,11 +61,20 @@ class WriteSizer:
         if is_bulk and self._lookup is not None:
             window = await self._lookup
             window.adapt(elapsed)
-            earned = max(_SHARE_OF_WRITTEN * self._written, self.limit)
+            self._fastest = min(self._fastest, elapsed)
+            earned = max(self._earned_bytes(), self.limit)
             window.size = min(window.size, earned, self._writer.request_capacity)
             self.limit = window.size
         if self._writer.has_split:
             self.limit = min(self.limit, self._safe)
+
+    def _earned_bytes(self) -> int:
+        """Return how large a write may be, given what has been written."""
+        earned = _SHARE_OF_WRITTEN * self._written
+        if self._fastest >= _DISTANT_SECONDS:
+            return earned
+        # Round trips are cheap here, so a small load can reach all partitions.
+        return earned // self._writer.writes_per_cycle
 
     async def _new_window(self) -> Window:
         return Window(self.limit, await self._largest())

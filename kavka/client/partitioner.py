@@ -34,13 +34,13 @@ class Partitioner:
     """Partitioner for one topic. Records without a key stick to one partition per batch."""
 
     def __init__(self, partitions: Sequence[int]) -> None:
-        self._partitions = self._available = partitions
+        self.partitions = self._available = sorted(partitions)
         self._without_key = random.choice(partitions)
         self._turn = -1
 
     def update(self, partitions: Sequence[int], available: Sequence[int]) -> None:
         """Adopt new metadata. ``available`` are the partitions that have a leader."""
-        self._partitions = partitions
+        self.partitions = sorted(partitions)
         self._available = sorted(available or partitions)
 
     @property
@@ -57,7 +57,7 @@ class Partitioner:
         """Return the partition for a record with this key."""
         if key is None:
             return self._without_key
-        return self._partitions[(murmur2(key) & 0x7FFFFFFF) % len(self._partitions)]
+        return self.partitions[(murmur2(key) & 0x7FFFFFFF) % len(self.partitions)]
 
     def next_batch(self) -> None:
         """Start a new batch in the next available partition. Random choices would skip some."""

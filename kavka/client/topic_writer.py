@@ -55,7 +55,12 @@ class TopicWriter:
         properties: ProducerProperties,
         on_retry: Callable[[Exception], None],
         partition: int | None = None,
+        *,
+        parallel: bool = False,
     ) -> None:
+        """With ``parallel``, one write sends its records without a key to several partitions."""
+        self._parallel = parallel
+        self._was_spread = False  # whether the latest write went to several partitions
         self._partition = partition  # of all records, whatever their keys
         self._cluster = cluster
         self._topic = topic
@@ -69,7 +74,6 @@ class TopicWriter:
             idempotent=properties.idempotent,
         )
         self._now = asyncio.get_running_loop().time
-        self._partitions: Sequence[int] = ()
         self._partitioner: Partitioner | None = None
         self._refresh_at = -math.inf
         self._closes_at = math.inf
@@ -87,11 +91,22 @@ class TopicWriter:
 
     @property
     def request_capacity(self) -> int:
-        """The bytes of records that fit into one batch for each partition."""
-        if self._partitioner is None or self._partition is not None:
+        """The bytes of records that fit into one batch for each partition of a write."""
+        if self._partitioner is None or not self._spreads:
             return self._batch_bytes
         spread = int(_BATCH_FILL * self._batch_bytes * self._partitioner.available_count)
         return max(spread, self._batch_bytes)
+
+    @property
+    def writes_per_cycle(self) -> int:
+        """The number of writes after which each partition has had its turn."""
+        if self._partitioner is None or self._partition is not None or self._spreads:
+            return 1
+        return self._partitioner.available_count
+
+    @property
+    def _spreads(self) -> bool:
+        return self._partition is None and (self._parallel or self._was_spread)
 
     @property
     def throttled_until(self) -> float:
@@ -122,11 +137,11 @@ class TopicWriter:
         while queues:
             try:
                 if may_route:
-                    await self._refresh_if_due()
+                    partitioner = await self._current_partitioner()
                     # Routing again can put a record behind later ones, so it needs a reason.
-                    if routed_to != self._partitions:
-                        queues = self._route(records, sizes, _unsent(queues))
-                        routed_to = self._partitions
+                    if routed_to != partitioner.partitions:
+                        queues = self._route(partitioner, records, sizes, _unsent(queues))
+                        routed_to = partitioner.partitions
                 heads = {
                     TopicPartition(self._topic, partition): [records[i] for i in queue[0]]
                     for partition, queue in queues.items()
@@ -156,14 +171,16 @@ class TopicWriter:
                     return
 
     def _route(
-        self, records: Sequence[ProducerRecord], sizes: Sequence[int], indexes: Sequence[int]
+        self,
+        partitioner: Partitioner,
+        records: Sequence[ProducerRecord],
+        sizes: Sequence[int],
+        indexes: Sequence[int],
     ) -> dict[int, list[list[int]]]:
         """Return the batches of each partition that gets some of the records at ``indexes``."""
         properties = self._properties
         if self._partition is not None:
             return {self._partition: cut_batches(indexes, sizes, self._batch_bytes)}
-        partitioner = self._partitioner
-        assert partitioner is not None
         routed: defaultdict[int, list[int]] = defaultdict(list)
         for run in self._sticky_runs(indexes, sizes, partitioner.available_count):
             partitioner.next_batch()
@@ -173,6 +190,7 @@ class TopicWriter:
                 else:
                     key = None if properties.ignore_keys else records[index].key
                     routed[partitioner.partition_of(key)].append(index)
+        self._was_spread = len(routed) > 1
         return {
             partition: cut_batches(of_partition, sizes, self._batch_bytes)
             for partition, of_partition in routed.items()
@@ -183,20 +201,23 @@ class TopicWriter:
     ) -> list[Sequence[int]]:
         """Divide records into runs, each of which has its own sticky partition.
 
-        If a record may be too large for the topic, there is only one run. The caller can then stop
-        at its rejection, before any later record is written.
+        With only one run, the caller can stop at a failure before any later record is written. So
+        even a parallel write has one run if a record may be too large for the topic.
         """
         may_be_rejected = self.has_split or max(sizes) > self._accepted_bytes
-        if may_be_rejected:
+        if may_be_rejected or not self._parallel:
             return [indexes]
         run_bytes = min(STICKY_BYTES, max(self._batch_bytes, 1))
         return cut_evenly(indexes, sizes, run_bytes, partition_count)
 
-    async def _refresh_if_due(self) -> None:
+    async def _current_partitioner(self) -> Partitioner:
+        """Return the partitioner, after refreshing its metadata if that is due."""
         properties = self._properties
         if self._now() >= self._refresh_at:
             seconds = properties.delivery_timeout if self.has_found_topic else properties.max_block
             await self._retrying(self._refresh, self._now() + seconds)
+        assert self._partitioner is not None
+        return self._partitioner
 
     async def _refresh(self) -> None:
         await require_allowed(self._cluster, [self._topic], Action.PRODUCE)
@@ -205,7 +226,6 @@ class TopicWriter:
         self._adopt([each.index for each in partitions], available)
 
     def _adopt(self, partitions: Sequence[int], available: Sequence[int]) -> None:
-        self._partitions = sorted(partitions)
         self._partitioner = self._partitioner or Partitioner(partitions)
         self._partitioner.update(partitions, available)
         self._refresh_at = self._now() + min(self._properties.metadata_max_age, _METADATA_SECONDS)

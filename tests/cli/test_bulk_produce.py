@@ -34,7 +34,9 @@ def assert_stored_once_and_in_order(k):
 @pytest.mark.parametrize("options", ["", pytest.param("--batch-size 900000", marks=LONG)])
 def test_records_without_keys_reach_all_partitions(broker, topic, options):
     kavka(broker, f"topics create {topic} -p 12").check_returncode()
-    written = places(kavka(broker, f"produce {topic} --json {options}", stdin=text(LINES)))
+    written = places(
+        kavka(broker, f"produce {topic} --parallel --json {options}", stdin=text(LINES))
+    )
     counts = Counter()
     for each in written:
         assert each["offset"] == counts[each["partition"]]
@@ -56,7 +58,7 @@ def test_nothing_is_written_after_a_record_that_is_too_large(broker, topic, limi
     create = f"topics create {topic} -p 12 --config max.message.bytes={limit}"
     kavka(broker, create).check_returncode()
     lines = [*LINES[:2_700], "x" * limit, *LINES[2_700:]]
-    done = kavka(broker, f"produce {topic} --json {options}", stdin=text(lines))
+    done = kavka(broker, f"produce {topic} --parallel --json {options}", stdin=text(lines))
     assert done.returncode == 1
     assert [each["line"] for each in places(done)] == list(range(1, 2_701))
 
@@ -66,7 +68,9 @@ def test_compressed_batches_do_not_vouch_for_a_record_that_is_too_large(broker, 
     kavka(broker, create).check_returncode()
     incompressible = random.Random(0).randbytes(25_000).hex()
     lines = [*LINES[:2_700], incompressible, *LINES[2_700:]]
-    done = kavka(broker, f"produce {topic} --json --compression-codec gzip", stdin=text(lines))
+    done = kavka(
+        broker, f"produce {topic} --parallel --json --compression-codec gzip", stdin=text(lines)
+    )
     assert done.returncode == 1
     assert [each["line"] for each in places(done)] == list(range(1, 2_701))
 
@@ -83,6 +87,24 @@ def test_a_failed_load_can_be_resumed_after_the_earlier_messages():
     assert f"So were {len(stored) - first_missing} later messages" in done.stderr
 
 
+def test_by_default_no_line_without_a_key_is_written_after_a_failed_one():
+    with Kavka() as k:
+        k.create_topic("t", partitions=3)
+        k.faults.on("Produce", topic="t", partition=0).error("INVALID_RECORD").on_call(2)
+        done = on_fixture(k, "produce t", stdin=text(LINES))
+        stored = {int(each.value) for each in k.records("t")}
+    assert done.returncode == 1
+    assert max(stored) == len(stored) - 1
+    assert f"({len(stored)} earlier messages were sent)" in done.stderr
+
+
+@pytest.mark.parametrize("option", ["--sync", "--partition 0"])
+def test_parallel_refuses_an_option_that_would_undo_it(broker, topic, option):
+    done = kavka(broker, f"produce {topic} --parallel {option}", stdin="line\n")
+    assert done.returncode == 2
+    assert "--parallel" in done.stderr
+
+
 @pytest.mark.parametrize(
     "error", others_long("UNKNOWN_PRODUCER_ID", "OUT_OF_ORDER_SEQUENCE_NUMBER")
 )
@@ -93,7 +115,9 @@ def test_a_rebuilt_batch_stays_in_its_partition(error):
             k.faults.on("Produce", topic="t", partition=partition).error(error).on_call(call)
             for partition, call in [(0, 2), (1, 3), (2, 4)]
         ]
-        on_fixture(k, "produce t --batch-size 400000", stdin=text(LINES)).check_returncode()
+        on_fixture(
+            k, "produce t --parallel --batch-size 400000", stdin=text(LINES)
+        ).check_returncode()
         for each in faults:
             each.assert_fired()
         assert_stored_once_and_in_order(k)
@@ -109,7 +133,7 @@ def test_a_load_is_written_once_and_in_order_despite_faults(key_count):
             k.faults.on("Produce", topic="t").disconnect(after=True).on_call(4),
             k.faults.on("Produce", topic="t").error("NOT_LEADER_OR_FOLLOWER").on_call(6),
         ]
-        command = f"produce t --reader-property parse.key={bool(key_count)}"
+        command = f"produce t --parallel --reader-property parse.key={bool(key_count)}"
         on_fixture(k, command, stdin=text(lines)).check_returncode()
         for each in faults:
             each.assert_fired()

@@ -247,8 +247,23 @@ def test_a_request_has_a_batch_for_each_partition(broker, topic, bulk_input, mon
     monkeypatch.setattr("kavka.client.batch_sizing._LOOKUP_SECONDS", 60)
     kavka(broker, f"topics create {topic} -p 6").check_returncode()
     bulk_input()
-    _, traffic = counted(broker, f"produce {topic} {options}")
+    _, traffic = counted(broker, f"produce {topic} --parallel {options}")
     assert traffic.round_trips <= 9, traffic  # three of them precede the first record
+
+
+@pytest.mark.parametrize("is_distant", [False, True])
+def test_a_load_reaches_all_partitions_unless_round_trips_are_slow(
+    broker, topic, bulk_input, monkeypatch, is_distant
+):
+    adapt = Window.adapt
+    monkeypatch.setattr(Window, "adapt", lambda window, elapsed: adapt(window, 0))
+    monkeypatch.setattr("kavka.client.batch_sizing._LOOKUP_SECONDS", 60)
+    monkeypatch.setattr("kavka.client.batch_sizing._DISTANT_SECONDS", 0 if is_distant else 60)
+    kavka(broker, f"topics create {topic} -p 12").check_returncode()
+    bulk_input()
+    lines, _ = counted(broker, f"produce {topic} --json")
+    reached = {json.loads(line)["partition"] for line in lines}
+    assert (len(reached) < 12) == is_distant
 
 
 def test_batches_fit_a_request_limit_that_the_user_cannot_read(tmp_path, bulk_input):

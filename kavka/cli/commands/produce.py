@@ -81,6 +81,7 @@ class _Input(NamedTuple):
     key: str | None
     headers: tuple[str, ...]
     partition: int | None
+    parallel: bool
     values: tuple[str, ...]
     line_reader: str
     reader_properties: tuple[str, ...]
@@ -173,6 +174,13 @@ class _Delivery(NamedTuple):
 )
 @click.option("--sync", is_flag=True, help="Send messages one at a time.")
 @click.option(
+    "--parallel",
+    cls=OwnOption,
+    is_flag=True,
+    help="Send messages without a key to several partitions at once, which is faster to a distant "
+    "cluster. If one partition fails, the others may already hold later lines.",
+)
+@click.option(
     "--reader-property",
     "--property",
     "reader_properties",
@@ -248,6 +256,8 @@ def produce(
     reader = LineReader(lines)
     if source.key is not None and reader.has_keys:
         raise click.UsageError("Option --key can't be used with parse.key=true")
+    if source.parallel:
+        reject_options("parallel", {"partition": source.partition, "sync": sync})
     headers = tuple(map(_header, source.headers))
     if source.values:
         reject_options("value", {"input-encoding": source.input_encoding})
@@ -321,6 +331,7 @@ class _ConsoleProducer:
         added = os.fsencode(" ".join([source.key or "", *source.headers]))
         self._overhead = RECORD_OVERHEAD + len(added)  # beside each line
         self._partition = source.partition
+        self._parallel = source.parallel
         self._topic = topic
         self._reader = reader
         self._properties = properties
@@ -360,7 +371,12 @@ class _ConsoleProducer:
         from kavka.client.topic_writer import TopicWriter
 
         self._writer = TopicWriter(
-            cluster, self._topic, self._properties, RetryWarnings(), self._partition
+            cluster,
+            self._topic,
+            self._properties,
+            RetryWarnings(),
+            self._partition,
+            parallel=self._parallel,
         )
         if not is_script():  # a mistake fails before any input
             partitions = await self._writer.find_topic()
