@@ -246,6 +246,7 @@ class BatchReader:
         length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it.
         """
         damaged = self._header_at(position)
+        stated_end = -1 if damaged is None else position + damaged.size
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
         doubted = None  # the latest batch whose offset may be too low
@@ -253,10 +254,13 @@ class BatchReader:
             previous = batch.base_offset - 1, batch.leader_epoch
             if damaged is not None and previous == (damaged.last_offset, damaged.leader_epoch):
                 return batch
-            if self._has_lost_offset(batch) or (doubted and _falls_behind(batch, doubted)):
-                doubted = batch
-            elif damaged is None or self._ends_before(damaged, batch.position):
+            if damaged is not None and not self._ends_before(damaged, batch.position):
+                continue
+            is_low = doubted is not None and _falls_behind(batch, doubted)
+            is_adjacent = batch.position == stated_end
+            if not is_low and not self._has_lost_offset(batch, expected, is_adjacent=is_adjacent):
                 return batch
+            doubted = batch
         return None
 
     def _ends_before(self, damaged: BatchPosition, position: int) -> bool:
@@ -271,10 +275,11 @@ class BatchReader:
             if batch and batch.base_offset < self._limit and not self.flaw(batch, expected):
                 yield batch
 
-    def _has_lost_offset(self, batch: BatchPosition) -> bool:
+    def _has_lost_offset(self, batch: BatchPosition, expected: int, *, is_adjacent: bool) -> bool:
         """Return whether the damage before a batch may have zeroed the start of its offset.
 
-        An offset without its first bytes is the true one modulo a power of 256.
+        An offset without its first bytes is the true one modulo a power of 256. ``is_adjacent``
+        means that the damaged batch's length leads to this one, so no header between is wiped.
         """
         follows_zeros = self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD)
         # Zeros can end at any byte, and other damage is only suspected up to a sector's end.
@@ -286,27 +291,34 @@ class BatchReader:
             implied = batch.base_offset + after.base_offset - next_offset
             if any(implied > batch.base_offset == implied % each for each in moduli):
                 return True
-            if after.base_offset == next_offset or not self.flaw(after, next_offset):
+            if after.base_offset == next_offset:
                 return False
+            if not self.flaw(after, next_offset):  # a gap is weak evidence, as compaction leaves it
+                return self._follows_lost_sector(batch, after.base_offset)
         if next_offset == self._known_end:
             return False
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
-        return (follows_zeros and self._falls_short(batch)) or self._follows_lost_sector(batch)
-
-    def _falls_short(self, batch: BatchPosition) -> bool:
-        """Return whether the batch's place may have held an offset that shrinks to this one."""
-        if batch.base_offset == 0:  # no other bytes would precede the log's first batch
+        if self._follows_lost_sector(batch, self._limit):
             return True
-        later = self._valid_batches_after(batch.position + batch.size, batch.last_offset + 1)
-        if following := next(later, None):
+        if follows_zeros and batch.base_offset == 0:  # no bytes would precede the log's first batch
+            return True
+        return follows_zeros and not is_adjacent and self._falls_short(batch, expected)
+
+    def _falls_short(self, batch: BatchPosition, expected: int) -> bool:
+        """Return whether the batch's place may have held an offset that shrinks to this one."""
+        if following := next(
+            self._valid_batches_after(batch.position + batch.size, expected), None
+        ):
             end = following.base_offset
         else:
             end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
         return any(batch.base_offset < each < end - batch.last_offset for each in _OFFSET_MODULI)
 
-    def _follows_lost_sector(self, batch: BatchPosition) -> bool:
-        """Return whether a zeroed sector ends in the batch's offset, which may have been higher."""
-        has_room = any(batch.last_offset + each < self._limit for each in _sector_moduli(batch))
+    def _follows_lost_sector(self, batch: BatchPosition, end: int) -> bool:
+        """Return whether a zeroed sector ends in a batch's offset that has room up to ``end``."""
+        has_room = any(
+            batch.base_offset < each < end - batch.last_offset for each in _sector_moduli(batch)
+        )
         sector = batch.position + -batch.position % _SECTOR - _SECTOR
         return has_room and self._are_zeros(sector, _SECTOR)
 

@@ -3,6 +3,8 @@
 They mark damage, but remove no record. :mod:`kavka.storage.loading.loader` runs them in order.
 """
 
+from contextlib import suppress
+
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
@@ -11,6 +13,7 @@ from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
 from kavka.storage.loading.segment_recovery import SegmentRecovery
 from kavka.storage.loading.witnesses import Witnesses
+from kavka.storage.log.damage import DAMAGE_FILE, write_damage
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import rebuild_producers, skip_in_replay
@@ -52,6 +55,7 @@ class LogRecovery:
         self.replayer = SegmentRecovery(producers, epochs)
         self.savepoints = Savepoints(files.fs, files.directory)
         self._loaded = self.savepoints.load(files.names)
+        self._lost_ends: dict[int, int] = {}  # entries that this start has added to the damage file
         self.gaps_end = 0  # the base offset of the last segment that follows a gap or a loss
 
     @property
@@ -68,7 +72,7 @@ class LogRecovery:
             if segment.base_offset >= below:
                 break
             self.witnesses.vouch_for_end(segment)
-            was_longer = self.witnesses.was_longer(segment)
+            was_longer = self._is_shorter_than_indexed(segment, MAX_OFFSET)
             try:
                 end = self._check_flushed(segment)
             except (CorruptIndex, KafkaError) as error:
@@ -80,7 +84,7 @@ class LogRecovery:
                 )
                 self.replay_to(segments, segment.base_offset)
                 self._files.drop_indexes([segment.base_offset])
-                was_longer |= self.replayer.recover(segment, MAX_OFFSET)
+                was_longer |= self._recover(segment, MAX_OFFSET)
                 self._settle_end(segments, segment, segment.read_end(), was_longer)
                 self._files.save_indexes(segment)
             else:
@@ -131,7 +135,7 @@ class LogRecovery:
         for base in swaps:
             swap = self._files.segment(base, SWAP_SUFFIX)
             self.replay_to(Segments(kept) if kept else None, base)
-            self.replayer.recover(swap, 0)
+            has_zeros = self.replayer.recover(swap, 0)
             next_offset = swap.read_end()
             replaced = [
                 segment
@@ -143,9 +147,12 @@ class LogRecovery:
                 )
             ]
             # The first source segment is the first to go, so with it all of them still exist.
-            if swap.damage and any(segment.base_offset == base for segment in replaced):
+            has_sources = any(segment.base_offset == base for segment in replaced)
+            if has_sources and (swap.damage or has_zeros):
                 self._files.discard(swap)
                 continue
+            if has_zeros:
+                swap.cut_file()
             for segment in replaced:
                 self._files.discard(segment)
                 kept.remove(segment)
@@ -183,9 +190,9 @@ class LogRecovery:
         self.epochs.rewind(offset)
         for segment in segments.reaching(first.base_offset):
             self.witnesses.vouch_for_end(segment)
-            was_longer = self.witnesses.was_longer(segment)
+            was_longer = self._is_shorter_than_indexed(segment, self.recovery_point)
             resume = start if segment is first else None
-            was_longer |= self.replayer.recover(segment, self.recovery_point, resume)
+            was_longer |= self._recover(segment, self.recovery_point, resume)
             end = max(self.producers.end_offset, segment.base_offset)
             self._settle_end(segments, segment, end, was_longer)
             if start is None or segment is not segments.last:
@@ -194,6 +201,34 @@ class LogRecovery:
             segment.shrink_indexes()
         self.epochs.pass_gap(range(self.producers.end_offset, segments.last.base_offset))
         segments.recount()
+
+    def _is_shorter_than_indexed(self, segment: Segment, recovery_point: int) -> bool:
+        if is_shorter := self.witnesses.was_longer(segment):
+            self._note_lost_end(segment, recovery_point)
+        return is_shorter
+
+    def _recover(
+        self, segment: Segment, recovery_point: int, start: Savepoint | None = None
+    ) -> bool:
+        """Recover a segment, and return whether zeros were trimmed from its end."""
+        if has_zeros := self.replayer.recover(segment, recovery_point, start):
+            self._note_lost_end(segment, recovery_point)
+            segment.cut_file()
+        return has_zeros
+
+    def _note_lost_end(self, segment: Segment, recovery_point: int) -> None:
+        """Store that a compacted segment was longer, before recovery removes the evidence.
+
+        Otherwise, a start after a crash would take the loss for a gap that compaction has left.
+        """
+        is_flushed = segment.offset_limit <= recovery_point
+        if not (segment.may_be_compacted and is_flushed):
+            return
+        self._lost_ends[segment.offset_limit - 1] = -1
+        files, entries = self._files, self._lost_ends | self.witnesses.known
+        with suppress(OSError):  # a full disk must not prevent the start
+            write_damage(files.fs, files.directory, entries, sync=True)
+            files.names.add(DAMAGE_FILE)
 
     def _settle_end(self, segments: Segments, segment: Segment, end: int, was_longer: bool) -> None:
         """Apply the verdict on what lies between a segment's last batch and the next segment."""
@@ -217,9 +252,12 @@ class LogRecovery:
     ) -> None:
         """Mark a loss at a segment's end, with the transactions whose outcome it makes unknown."""
         witnesses = self.witnesses
-        # Unless it is marked as missing, a repair could take the end for a gap of compaction.
-        was_cut = segment.may_be_compacted and (was_longer or witnesses.is_known_end(rest))
-        is_missing = not rest.size or was_cut or any(map(rest.includes, witnesses.orphans))
+        was_cut = was_longer or witnesses.has_entry_at_end(rest)
+        if rest.size and was_cut and segment.may_be_compacted:
+            # A repair would otherwise take the lost batches for a gap that compaction has left.
+            rest = rest._replace(reason=MISSING_END)
+            segment.mark(rest)
+        is_missing = not rest.size or any(map(rest.includes, witnesses.orphans))
         if not (is_missing or witnesses.may_hide_segment(segment, rest)):
             return
         unknown_from = witnesses.unreplayed_in(rest)

@@ -24,20 +24,17 @@ class SegmentRecovery:
     def recover(
         self, segment: Segment, recovery_point: int, start: Savepoint | None = None
     ) -> bool:
-        """Rebuild a segment's indexes, mark its damage, and trim its preallocated zeros.
+        """Rebuild a segment's indexes, and mark its damage.
 
-        Returns whether there were such zeros. The producer state must match ``start``, or else the
-        start of the segment, and is advanced to the end of the segment.
+        Returns whether zeros follow its data, which the caller must cut from the file. The producer
+        state must match ``start``, or else the start of the segment, and is advanced to its end.
         """
         reader = segment.reader()
         file_size = segment.size
         next_offset = _rewind(segment, start)
         self._replay(segment, reader, next_offset, recovery_point)
         self.recovered.add(segment.base_offset)
-        has_zeros = segment.size < file_size
-        if has_zeros:
-            segment.cut_file()
-        return has_zeros
+        return segment.size < file_size
 
     def _replay(
         self, segment: Segment, reader: BatchReader, expected: int, recovery_point: int
@@ -88,8 +85,6 @@ def _rewind(segment: Segment, start: Savepoint | None) -> int:
 def _without_zeros(found: Damage, segment: Segment, reader: BatchReader, expected: int) -> Damage:
     """Return a damaged range without the preallocated zeros at the end of the file."""
     size = reader.data_end(found.position, expected) - found.position
-    if size and segment.may_be_compacted:
-        return found  # only the zeros tell lost batches from a gap that compaction has left
     is_rolled = segment.next_base is not None
     if is_rolled and (batch := reader.batch_at(found.position)):
         size = max(size, batch.size)  # it may end in zeros, and a patch needs its size

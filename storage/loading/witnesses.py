@@ -88,8 +88,8 @@ class Witnesses:
         """Return ``unreplayed_from`` of the known ranges in ``found``, which may have grown."""
         return [since for at, since in self.known.items() if since >= 0 and found.includes(at)]
 
-    def is_known_end(self, found: Damage) -> bool:
-        """Return whether the last run knew that bytes are missing at the end of ``found``."""
+    def has_entry_at_end(self, found: Damage) -> bool:
+        """Return whether the damage file names a range's last offset, which marks a lost end."""
         return found.last_offset > found.base_offset and found.last_offset in self.known
 
     def vouch_for_end(self, segment: Segment) -> None:

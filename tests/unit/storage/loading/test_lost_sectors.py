@@ -2,9 +2,10 @@
 
 import pytest
 
+from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import FileSystem
-from kavka.storage.integrity.survey import Damage
+from kavka.storage.integrity.survey import BatchReader, Damage
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.salvage.damaged_log import DamagedLog
 from tests.support.logs import PartitionDir, append
@@ -145,3 +146,37 @@ def test_further_damage_does_not_confirm_a_partly_zeroed_offset(tmp_path, next_z
     (found, *intact) = segment.reader().survey(0, 0)
     assert (found.base_offset, found.last_offset) == (0, 301)
     assert [each.base_offset for each in intact] == [*range(302, 302 + following)]
+
+
+def batch_at(offset, value=b"value"):
+    return bytes(build_batch([Record(offset, 1, b"key", value)], base_offset=offset))
+
+
+def surveyed(tmp_path, data, limit):
+    """Return the offsets of a rolled segment's intact batches."""
+    path, fs = tmp_path / "segment", FileSystem()
+    path.write_bytes(data)
+    file = fs.open(str(path))
+    found = [*BatchReader(fs, file, len(data), limit, is_rolled=True).survey(0, 0)]
+    file.close()
+    return [each.base_offset for each in found if not isinstance(each, Damage)]
+
+
+def test_a_value_that_ends_in_zeros_casts_no_doubt_on_the_batch_before_a_gap(tmp_path):
+    flipped = batch_at(1, b"name" + bytes(28)).replace(b"name", b"nome")
+    assert surveyed(tmp_path, batch_at(0) + flipped + batch_at(3), 404) == [0, 3]
+
+
+@pytest.mark.parametrize(("zeroed", "intact"), [(6, [300, 305]), (7, [305])])
+def test_a_gap_does_not_confirm_an_offset_in_a_lost_sector(tmp_path, zeroed, intact):
+    data = bytes(512) + batch_at(300)[zeroed:] + batch_at(305)
+    assert surveyed(tmp_path, data, 306) == intact
+
+
+def test_batches_inside_a_damaged_value_are_verified_a_few_times_each(tmp_path, monkeypatch):
+    inner = b"".join(bytes(12) + batch_at(offset) for offset in range(200, 100, -1))
+    data = bytes(61) + batch_at(0, inner)[61:] + batch_at(1_000_000)
+    calls, flaw = [], BatchReader.flaw
+    monkeypatch.setattr(BatchReader, "flaw", lambda *each: calls.append(1) or flaw(*each))
+    assert surveyed(tmp_path, data, 1_000_001)[-1] == 1_000_000
+    assert len(calls) < 1_000
