@@ -23,6 +23,7 @@ _WRITE_BYTES_MAX: Final = 4 << 20
 # the pause is still shorter than the request timeout.
 _SHARE_OF_WRITTEN: Final = 2
 _DISTANT_SECONDS: Final = 0.02  # for the fastest write
+_CYCLE_MAX: Final = 16  # bounds the round trips that an even spread adds, to about 20
 _REQUEST_LIMIT: Final = "socket.request.max.bytes"
 _LOOKUP_SECONDS: Final = 3.0
 
@@ -74,7 +75,8 @@ class WriteSizer:
         if self._fastest >= _DISTANT_SECONDS:
             return earned
         # Round trips are cheap here, so a small load can reach all partitions.
-        return earned // self._writer.writes_per_cycle
+        share = earned // min(self._writer.writes_per_cycle, _CYCLE_MAX)
+        return max(share, min(earned, self._safe))  # unless the user has asked for large batches
 
     async def _new_window(self) -> Window:
         return Window(self.limit, await self._largest())
