@@ -79,10 +79,12 @@ def _sector_moduli(batch: BatchPosition) -> tuple[int, ...]:
     return (256 ** max(8 - to_sector_end, 0),) if to_sector_end < LOG_OVERHEAD else ()
 
 
-def _falls_behind(batch: BatchPosition, previous: BatchPosition) -> bool:
-    """Return whether a batch directly follows another one, but has no higher offsets."""
-    is_next = batch.position == previous.position + previous.size
-    return is_next and batch.base_offset <= previous.last_offset
+def _is_next(batch: BatchPosition, previous: BatchPosition | None) -> bool:
+    return previous is not None and batch.position == previous.position + previous.size
+
+
+def _is_above(batch: BatchPosition, previous: BatchPosition | None) -> bool:
+    return previous is not None and batch.base_offset > previous.last_offset
 
 
 class BatchReader:
@@ -245,8 +247,7 @@ class BatchReader:
         A record's value can hold a valid batch. One that lies within the damaged batch's stated
         length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it.
         """
-        damaged = self._header_at(position)
-        stated_end = -1 if damaged is None else position + damaged.size
+        damaged = stated = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
         doubted = None  # the latest batch whose offset may be too low
@@ -256,9 +257,9 @@ class BatchReader:
                 return batch
             if damaged is not None and not self._ends_before(damaged, batch.position):
                 continue
-            is_low = doubted is not None and _falls_behind(batch, doubted)
-            is_adjacent = batch.position == stated_end
-            if not is_low and not self._has_lost_offset(batch, expected, is_adjacent=is_adjacent):
+            is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
+            is_vouched = _is_next(batch, stated) and _is_above(batch, stated)
+            if not is_low and not self._has_lost_offset(batch, expected, is_vouched=is_vouched):
                 return batch
             doubted = batch
         return None
@@ -275,13 +276,13 @@ class BatchReader:
             if batch and batch.base_offset < self._limit and not self.flaw(batch, expected):
                 yield batch
 
-    def _has_lost_offset(self, batch: BatchPosition, expected: int, *, is_adjacent: bool) -> bool:
+    def _has_lost_offset(self, batch: BatchPosition, expected: int, *, is_vouched: bool) -> bool:
         """Return whether the damage before a batch may have zeroed the start of its offset.
 
-        An offset without its first bytes is the true one modulo a power of 256. ``is_adjacent``
-        means that the damaged batch's length leads to this one, so no header between is wiped.
+        An offset without its first bytes is the true one modulo a power of 256. ``is_vouched``
+        means that the damaged batch's header leads up to this one, whose zeros may be a value's.
         """
-        follows_zeros = self._are_zeros(batch.position - LOG_OVERHEAD, LOG_OVERHEAD)
+        follows_zeros = not is_vouched and self._follows_zeros(batch, LOG_OVERHEAD)
         # Zeros can end at any byte, and other damage is only suspected up to a sector's end.
         moduli = _OFFSET_MODULI if follows_zeros else _sector_moduli(batch)
         if not moduli:
@@ -300,15 +301,18 @@ class BatchReader:
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
         if self._follows_lost_sector(batch, self._limit):
             return True
-        if follows_zeros and batch.base_offset == 0:  # no bytes would precede the log's first batch
+        if not follows_zeros:
+            return False
+        if batch.base_offset == 0:  # no bytes would precede the log's first batch
             return True
-        return follows_zeros and not is_adjacent and self._falls_short(batch, expected)
+        # Compaction explains the room, and a value a few zeros.
+        is_explained = self._may_be_compacted and not self._follows_zeros(batch, _SECTOR)
+        return not is_explained and self._leaves_room(batch, expected)
 
-    def _falls_short(self, batch: BatchPosition, expected: int) -> bool:
+    def _leaves_room(self, batch: BatchPosition, expected: int) -> bool:
         """Return whether the batch's place may have held an offset that shrinks to this one."""
-        if following := next(
-            self._valid_batches_after(batch.position + batch.size, expected), None
-        ):
+        later = self._valid_batches_after(batch.position + batch.size, expected)
+        if following := next(later, None):
             end = following.base_offset
         else:
             end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
@@ -321,6 +325,9 @@ class BatchReader:
         )
         sector = batch.position + -batch.position % _SECTOR - _SECTOR
         return has_room and self._are_zeros(sector, _SECTOR)
+
+    def _follows_zeros(self, batch: BatchPosition, size: int) -> bool:
+        return self._are_zeros(batch.position - size, size)
 
     def _are_zeros(self, position: int, size: int) -> bool:
         if position < 0:

@@ -261,7 +261,7 @@ class _Load:
         for segment, found in damage_in(segments, log.log_end_offset):
             explained = found._replace(reason=self._witnesses.explain(segment, found))
             report_damage(log.topic_partition, segment.path, explained, log.log_end_offset)
-        if log.is_damaged or DAMAGE_FILE in files.names:
+        if log.is_damaged or DAMAGE_FILE in files.names or self.recovery.noted_ends:
             save_damage(files.fs, files.directory, segments, sync=True)
         if log.is_damaged:
             files.orphans.clear()

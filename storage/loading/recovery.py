@@ -3,8 +3,6 @@
 They mark damage, but remove no record. :mod:`kavka.storage.loading.loader` runs them in order.
 """
 
-from contextlib import suppress
-
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
@@ -13,7 +11,7 @@ from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
 from kavka.storage.loading.segment_recovery import SegmentRecovery
 from kavka.storage.loading.witnesses import Witnesses
-from kavka.storage.log.damage import DAMAGE_FILE, write_damage
+from kavka.storage.log.damage import write_damage
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.replay import rebuild_producers, skip_in_replay
@@ -22,6 +20,7 @@ from kavka.storage.log.segment import Segment
 from kavka.storage.log.segment_reader import MISSING_END
 from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
+    GAP_SUFFIX,
     INDEX_SUFFIX,
     SWAP_SUFFIX,
     TIME_INDEX_SUFFIX,
@@ -55,7 +54,7 @@ class LogRecovery:
         self.replayer = SegmentRecovery(producers, epochs)
         self.savepoints = Savepoints(files.fs, files.directory)
         self._loaded = self.savepoints.load(files.names)
-        self._lost_ends: dict[int, int] = {}  # entries that this start has added to the damage file
+        self.noted_ends: dict[int, int] = {}  # entries that this start has added to the damage file
         self.gaps_end = 0  # the base offset of the last segment that follows a gap or a loss
 
     @property
@@ -72,7 +71,7 @@ class LogRecovery:
             if segment.base_offset >= below:
                 break
             self.witnesses.vouch_for_end(segment)
-            was_longer = self._is_shorter_than_indexed(segment, MAX_OFFSET)
+            was_longer = self._note_if_cut(segment, MAX_OFFSET)
             try:
                 end = self._check_flushed(segment)
             except (CorruptIndex, KafkaError) as error:
@@ -135,6 +134,7 @@ class LogRecovery:
         for base in swaps:
             swap = self._files.segment(base, SWAP_SUFFIX)
             self.replay_to(Segments(kept) if kept else None, base)
+            file_size = swap.size
             has_zeros = self.replayer.recover(swap, 0)
             next_offset = swap.read_end()
             replaced = [
@@ -151,12 +151,11 @@ class LogRecovery:
             if has_sources and (swap.damage or has_zeros):
                 self._files.discard(swap)
                 continue
-            if has_zeros:
-                swap.cut_file()
             for segment in replaced:
                 self._files.discard(segment)
                 kept.remove(segment)
             self._files.adopt_swap(swap)
+            swap.size = file_size  # any zeros are judged like those of other segments
             kept.append(swap)
             log.info(
                 "Completed an interrupted segment swap partition=%s segment=%d",
@@ -190,7 +189,7 @@ class LogRecovery:
         self.epochs.rewind(offset)
         for segment in segments.reaching(first.base_offset):
             self.witnesses.vouch_for_end(segment)
-            was_longer = self._is_shorter_than_indexed(segment, self.recovery_point)
+            was_longer = self._note_if_cut(segment, self.recovery_point)
             resume = start if segment is first else None
             was_longer |= self._recover(segment, self.recovery_point, resume)
             end = max(self.producers.end_offset, segment.base_offset)
@@ -202,7 +201,8 @@ class LogRecovery:
         self.epochs.pass_gap(range(self.producers.end_offset, segments.last.base_offset))
         segments.recount()
 
-    def _is_shorter_than_indexed(self, segment: Segment, recovery_point: int) -> bool:
+    def _note_if_cut(self, segment: Segment, recovery_point: int) -> bool:
+        """Note a lost end if the indexes list batches beyond the file; return whether they do."""
         if is_shorter := self.witnesses.was_longer(segment):
             self._note_lost_end(segment, recovery_point)
         return is_shorter
@@ -212,7 +212,8 @@ class LogRecovery:
     ) -> bool:
         """Recover a segment, and return whether zeros were trimmed from its end."""
         if has_zeros := self.replayer.recover(segment, recovery_point, start):
-            self._note_lost_end(segment, recovery_point)
+            if segment.may_be_compacted and segment.read_end() < segment.offset_limit:
+                self._note_lost_end(segment, recovery_point)
             segment.cut_file()
         return has_zeros
 
@@ -221,14 +222,16 @@ class LogRecovery:
 
         Otherwise, a start after a crash would take the loss for a gap that compaction has left.
         """
-        is_flushed = segment.offset_limit <= recovery_point
-        if not (segment.may_be_compacted and is_flushed):
+        end = segment.offset_limit
+        is_excused = self.witnesses.marker(end, GAP_SUFFIX) == end - 1
+        if is_excused or not segment.may_be_compacted or end > recovery_point:
             return
-        self._lost_ends[segment.offset_limit - 1] = -1
-        files, entries = self._files, self._lost_ends | self.witnesses.known
-        with suppress(OSError):  # a full disk must not prevent the start
+        self.noted_ends[end - 1] = -1
+        files, entries = self._files, self.noted_ends | self.witnesses.known
+        try:
             write_damage(files.fs, files.directory, entries, sync=True)
-            files.names.add(DAMAGE_FILE)
+        except OSError as error:  # a full disk must not prevent the start
+            log.warning("Cannot store a segment's lost end: %s file=%s", error, segment.path)
 
     def _settle_end(self, segments: Segments, segment: Segment, end: int, was_longer: bool) -> None:
         """Apply the verdict on what lies between a segment's last batch and the next segment."""

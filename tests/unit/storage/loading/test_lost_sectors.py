@@ -152,19 +152,32 @@ def batch_at(offset, value=b"value"):
     return bytes(build_batch([Record(offset, 1, b"key", value)], base_offset=offset))
 
 
-def surveyed(tmp_path, data, limit):
+def surveyed(tmp_path, data, limit, **facts):
     """Return the offsets of a rolled segment's intact batches."""
     path, fs = tmp_path / "segment", FileSystem()
     path.write_bytes(data)
     file = fs.open(str(path))
-    found = [*BatchReader(fs, file, len(data), limit, is_rolled=True).survey(0, 0)]
+    found = [*BatchReader(fs, file, len(data), limit, is_rolled=True, **facts).survey(0, 0)]
     file.close()
     return [each.base_offset for each in found if not isinstance(each, Damage)]
 
 
-def test_a_value_that_ends_in_zeros_casts_no_doubt_on_the_batch_before_a_gap(tmp_path):
+@pytest.mark.parametrize("offsets", [[3], [3, 260]])
+def test_a_value_that_ends_in_zeros_casts_no_doubt_on_the_batch_before_a_gap(tmp_path, offsets):
     flipped = batch_at(1, b"name" + bytes(28)).replace(b"name", b"nome")
-    assert surveyed(tmp_path, batch_at(0) + flipped + batch_at(3), 404) == [0, 3]
+    data = b"".join([batch_at(0), flipped, *map(batch_at, offsets)])
+    assert surveyed(tmp_path, data, 404) == [0, *offsets]
+
+
+def test_a_lost_header_and_such_a_value_cast_none_in_a_compacted_segment(tmp_path):
+    data = bytes(512) + batch_at(0, b"v" * 1_000 + bytes(28))[512:] + batch_at(1)
+    assert surveyed(tmp_path, data, 404, may_be_compacted=True) == [1]
+
+
+def test_a_damaged_header_does_not_vouch_for_an_offset_within_its_own(tmp_path):
+    records = [Record(offset, 1, None, b"v") for offset in range(300)]
+    first = bytes(build_batch(records, base_offset=0))
+    assert surveyed(tmp_path, first[:-20] + bytes(27) + batch_at(300)[7:], 301) == []
 
 
 @pytest.mark.parametrize(("zeroed", "intact"), [(6, [300, 305]), (7, [305])])
