@@ -122,6 +122,7 @@ def test_a_restored_zookeeper_is_refused_and_then_recovered(own: Cluster) -> Non
     own.create("gone", 1)
     producer = new_producer(own)
     write(producer, "orders", range(10))
+    write(producer, "again", range(1))  # an empty log has no topic id, and may pass for the new one
     backup = own.zookeeper.back_up()
 
     own[3].kill()
