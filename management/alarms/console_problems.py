@@ -38,6 +38,7 @@ class ConsoleProblems:
         self._brokers = brokers
         self._problems = StandingProblems(time.monotonic)
         self._queried: set[Kind] = set()
+        self._last_searched: Reading | None = None  # the latest complete reading
 
     @property
     def unknown(self) -> set[Kind]:
@@ -65,11 +66,14 @@ class ConsoleProblems:
         self._queried.add(kind)
 
     async def _find_overtaken(self, before: Reading | None, now: Reading) -> None:
-        if before is None or not passed_offsets(before, now):
-            return
-        async with self._brokers.cluster() as cluster:
-            if found := await overtaken_groups(cluster, before, now):
-                self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
+        # An incomplete reading or a failed search must not hide what has happened meanwhile.
+        earlier = (self._last_searched or before) if now.is_complete else before
+        if earlier is not None and passed_offsets(earlier, now):
+            async with self._brokers.cluster() as cluster:
+                if found := await overtaken_groups(cluster, earlier, now):
+                    self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
+        if now.is_complete:
+            self._last_searched = now
 
 
 async def _missing_supervisor() -> list[str]:

@@ -186,6 +186,21 @@ def alarm_values(
     return {**metrics, **result}, _gaps(now, bounds)
 
 
+def as_baseline(now: "Reading", before: "Reading | None") -> "Reading":
+    """Return ``now`` with the earlier counters of each broker that has sent no report.
+
+    The next comparison then includes what such a broker has counted meanwhile.
+    """
+    brokers = dict(now.brokers)
+    for node, broker in now.brokers.items():
+        earlier = None if before is None else before.brokers.get(node)
+        if broker is None:
+            brokers[node] = earlier
+        elif broker.report is None and earlier is not None:
+            brokers[node] = broker._replace(report=earlier.report)
+    return now._replace(brokers=brokers)
+
+
 def _gaps(now: "Reading", bounds: "Values") -> Gaps:
     silent = {
         str(node) for node, each in now.brokers.items() if each is None or each.report is None

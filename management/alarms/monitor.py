@@ -30,7 +30,7 @@ from kavka.management.alarms.channels import Channel, Log, Notification
 from kavka.management.alarms.cluster_name import ClusterName
 from kavka.management.alarms.console_problems import ConsoleProblems
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate
-from kavka.management.alarms.facts import Gaps, alarm_values
+from kavka.management.alarms.facts import Gaps, alarm_values, as_baseline
 from kavka.management.alarms.grace import PlannedStop, excused_series, removed_brokers
 from kavka.management.alarms.notifier import Notifier
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule, with_built_in_texts
@@ -190,7 +190,7 @@ class AlarmMonitor:
     async def _process_minute(self, minute: int, values: "Values", reading: "Reading") -> None:
         rules = await self.rules()
         before = self._reading
-        self._reading = reading
+        self._reading = as_baseline(reading, before)
         seen = await self._observe(before, reading, values)
         enabled = (rule for rule in rules.values() if rule.enabled)
         self._window.add(minute, seen.values, enabled, seen.gaps)

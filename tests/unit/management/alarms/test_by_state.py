@@ -2,14 +2,16 @@
 
 import asyncio
 import json
+from contextlib import nullcontext
 from datetime import datetime, timedelta
+from itertools import pairwise
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
-from kavka.management.alarms import heartbeat, monitor, notifier, outbox
+from kavka.management.alarms import console_problems, heartbeat, monitor, notifier, outbox
 from kavka.management.alarms.channels import Channel, Command, Log
 from kavka.management.alarms.monitor import AlarmMonitor, id_of
 from kavka.management.alarms.overtaken import passed_offsets
@@ -52,9 +54,11 @@ class Consoles:
         stop = {f"{k}_ms": int(self.now.timestamp() - s) * 1000 for k, s in seconds_ago.items()}
         self.kept["planned-stops", "2"] = json.dumps(stop).encode(), 0
 
-    def minute(self, topics: int = 1, hours: int = 0, second_reports: bool = True, **state) -> None:
+    def minute(self, topics=1, hours=0, second_reports=True, deleted=0, **state) -> None:
         self.now += timedelta(hours=hours, minutes=1)
         now = reading(**state)._replace(at=self.now.timestamp())
+        if now.brokers[2]:
+            now.brokers[2].report.deleted_segments = deleted
         if not second_reports:
             now = now._replace(registered=frozenset(now.brokers))
             now.brokers[2] = now.brokers[2] and now.brokers[2]._replace(report=None)
@@ -255,6 +259,38 @@ def test_a_group_is_overtaken_only_if_it_lost_records(commits, start, missed, is
     leader = now.brokers[1].partitions[tp]
     leader.log_start_offset, leader.missed_offset, leader.failed_fetches = start, missed, 1
     assert bool(passed_offsets(before, now)) == is_overtaken
+
+
+@pytest.mark.parametrize("failure", ["reading", "search"])
+def test_one_failure_does_not_hide_an_overtaken_group(failure, monkeypatch) -> None:
+    tp = TopicPartition("a.b", 0)
+    first, second, third, fourth = (
+        reading()._replace(groups={"g": {tp: 20}}, registered=frozenset({1})) for _ in range(4)
+    )
+    for each in second, third, fourth:
+        each.brokers[1].partitions[tp].log_start_offset = 50
+    results = [["group g"]]
+    if failure == "reading":
+        second.brokers[1] = None
+    else:
+        results.insert(0, TimeoutError)
+    describe = AsyncMock(side_effect=results)
+    monkeypatch.setattr(console_problems, "overtaken_groups", describe)
+    problems = console_problems.ConsoleProblems(SimpleNamespace(cluster=nullcontext))
+    for before, now in pairwise([None, first, second, third, fourth]):
+        asyncio.run(problems.search(before, now, {}))
+    assert problems.current() == {Kind.GROUP_OVERTAKEN: ["group g"]}
+    assert describe.call_count == len(results)
+
+
+@pytest.mark.parametrize("silence", ["second_is_up", "second_reports"])
+def test_a_missed_report_does_not_hide_records_that_were_deleted_early(consoles, silence) -> None:
+    consoles.channel()
+    consoles.minute()
+    consoles.minute(**{silence: False})
+    for _ in range(20):
+        consoles.minute(deleted=3)
+    assert consoles.events("capacity-policy") == BOTH
 
 
 def report_tokens(consoles: Consoles, details: list[str]) -> None:
