@@ -58,9 +58,9 @@ def is_from_relay(scope: "Scope") -> bool:
         return True
     # Only root can list the sockets of another user's process. Such a relay is assumed to own its
     # user's connection if it may be serving a client, and no other process is seen to own it.
-    hidden = [pid for pid in relays if holds[pid] is None]
+    hidden_users = {user for pid, user in _workers(relays).items() if holds[pid] is None}
     return (
-        client.user in _worker_users(hidden)
+        client.user in hidden_users
         and _has_inbound_connection(client.user)
         and not any(_holds(pid, client) for pid in psutil.pids())
     )
@@ -76,8 +76,8 @@ def _process_names() -> Iterator[tuple[int, str]]:
                 yield pid, psutil.Process(pid).name()
 
 
-def _worker_users(relays: list[int]) -> set[int]:
-    """Return the UIDs of running relays, without master processes, which open no connections."""
+def _workers(relays: list[int]) -> dict[int, int]:
+    """Return each running relay's UID by PID, except for masters, which open no connections."""
     users, masters = {}, set()
     for pid in relays:
         with contextlib.suppress(psutil.Error):  # the process has exited
@@ -85,7 +85,7 @@ def _worker_users(relays: list[int]) -> set[int]:
             if process.status() != psutil.STATUS_ZOMBIE:
                 users[pid] = process.uids().effective
                 masters.add(process.ppid())
-    return {user for pid, user in users.items() if pid not in masters}
+    return {pid: user for pid, user in users.items() if pid not in masters}
 
 
 def _holds(pid: int, client: _Socket) -> bool | None:

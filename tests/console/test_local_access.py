@@ -6,6 +6,7 @@ The cases with two OS users need root, and a Python that the user ``nobody`` may
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -193,6 +194,12 @@ def test_a_program_that_is_a_server_needs_no_login(owner: int, urls: list[str], 
 def test_another_user_needs_no_login_beside_an_idle_relay(
     urls: list[str], name: str, user: int
 ) -> None:
-    with relayed(name, user, urls):
+    # Any other server of root has accepted connections.
+    with (
+        relayed(name, user, urls),
+        socket.create_server(("127.0.0.1", free_port())) as server,
+        socket.create_connection(server.getsockname()),
+        server.accept()[0],
+    ):
         # A relay of another test may run as the same user for a while.
         wait_for("access", lambda: curl(user, *urls) == ["200", "200"])
