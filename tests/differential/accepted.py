@@ -42,6 +42,7 @@ class Situation(Enum):
     ABOVE_STABLE_OFFSET = auto()
     AFTER_ADDED_PARTITION = auto()
     AFTER_REJECTED_GROUP_REQUEST = auto()
+    AFTER_TOPIC_DELETION = auto()
     AFTER_UNWRITTEN_LOW_SEQUENCE = auto()
     APPEND_TIME_FLAG = auto()
     CREATION_BY_METADATA = auto()
@@ -289,6 +290,12 @@ ACCEPTED = (
         Situation.REBALANCE,
     ),
     # Topics and their configs
+    Accepted(
+        "*.topics[*].partitions[*].leader_epoch",
+        lambda case: case.kafka == 0 < case.kavka,
+        "A recreated topic starts above the deleted one's epoch, as clients ignore lower epochs.",
+        Situation.AFTER_TOPIC_DELETION,
+    ),
     Accepted(
         "CreateTopics.topics[*].error_code",
         lambda case: case.kafka == ErrorCode.INVALID_CONFIG,

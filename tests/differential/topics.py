@@ -209,6 +209,7 @@ class Admin:
                 )
             )
         self._change(k20.DeleteTopicsRequest(topics=topics, topic_names=names, timeout_ms=60_000))
+        pair.situations.append(Situation.AFTER_TOPIC_DELETION)
 
     def metadata(self):
         pair, names = self.pair, self._draw_names()
