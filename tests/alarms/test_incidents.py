@@ -304,7 +304,11 @@ def full_instance_disk(site: Site) -> None:
 
     wait_for("the resolutions", lambda: all("cleared" in e for e in events().values()), 200)
     site.await_evaluations(2)
-    assert all(each == ["raised", "cleared"] for each in events().values()), events()
+    for name, sent in events().items():
+        # The same disk stops ZooKeeper, which may not record that this notification was sent.
+        may_repeat = name.startswith("capacity-threshold")
+        is_repeated = may_repeat and sent == ["raised", "raised", "cleared"]
+        assert sent == ["raised", "cleared"] or is_repeated, events()
 
 
 def broker_that_stays_stopped(site: Site) -> None:
