@@ -87,6 +87,14 @@ def _is_above(batch: BatchPosition, previous: BatchPosition | None) -> bool:
     return previous is not None and batch.base_offset > previous.last_offset
 
 
+def _leads_up_to(damaged: BatchPosition | None, batch: BatchPosition) -> bool:
+    """Return whether a damaged header's length and offsets fit the batch after it."""
+    if damaged is None or not _is_next(batch, damaged):
+        return False
+    count = 1 if damaged.header is None else damaged.header.records_count
+    return _is_above(batch, damaged) or batch.base_offset == damaged.base_offset + count
+
+
 class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
@@ -258,7 +266,7 @@ class BatchReader:
             if damaged is not None and not self._ends_before(damaged, batch.position):
                 continue
             is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
-            is_vouched = _is_next(batch, stated) and _is_above(batch, stated)
+            is_vouched = _leads_up_to(stated, batch)
             if not is_low and not self._has_lost_offset(batch, expected, is_vouched=is_vouched):
                 return batch
             doubted = batch
@@ -282,7 +290,7 @@ class BatchReader:
         An offset without its first bytes is the true one modulo a power of 256. ``is_vouched``
         means that the damaged batch's header leads up to this one, whose zeros may be a value's.
         """
-        follows_zeros = not is_vouched and self._follows_zeros(batch, LOG_OVERHEAD)
+        follows_zeros = self._follows_zeros(batch, _SECTOR if is_vouched else LOG_OVERHEAD)
         # Zeros can end at any byte, and other damage is only suspected up to a sector's end.
         moduli = _OFFSET_MODULI if follows_zeros else _sector_moduli(batch)
         if not moduli:
@@ -301,7 +309,7 @@ class BatchReader:
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
         if self._follows_lost_sector(batch, self._limit):
             return True
-        if not follows_zeros:
+        if is_vouched or not follows_zeros:
             return False
         if batch.base_offset == 0:  # no bytes would precede the log's first batch
             return True

@@ -174,6 +174,17 @@ def test_a_lost_header_and_such_a_value_cast_none_in_a_compacted_segment(tmp_pat
     assert surveyed(tmp_path, data, 404, may_be_compacted=True) == [1]
 
 
+def test_a_flipped_offset_delta_and_such_a_value_cast_none(tmp_path):
+    flipped = bytearray(batch_at(1, bytes(28)))
+    flipped[26] ^= 8
+    assert surveyed(tmp_path, batch_at(0) + flipped + batch_at(2), 404) == [0, 2]
+
+
+def test_the_next_batch_overrules_an_intact_header_after_a_sector_of_zeros(tmp_path):
+    data = batch_at(1, b"v" * 1_000)[:-900] + bytes(907) + batch_at(300)[7:] + batch_at(301)
+    assert surveyed(tmp_path, data, 302, may_be_compacted=True) == [301]
+
+
 def test_a_damaged_header_does_not_vouch_for_an_offset_within_its_own(tmp_path):
     records = [Record(offset, 1, None, b"v") for offset in range(300)]
     first = bytes(build_batch(records, base_offset=0))
