@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kavka.management.any_broker import AnyBroker
 
 _SEARCH_SECONDS: Final = 5.0
+_LOOK_BACK_SECONDS: Final = 330.0  # older offsets could blame a group for another one's fetch
 _OVERTAKEN_SECONDS: Final = 600.0  # two retention checks, so that a slow group is one incident
 
 
@@ -67,7 +68,9 @@ class ConsoleProblems:
 
     async def _find_overtaken(self, before: Reading | None, now: Reading) -> None:
         # An incomplete reading or a failed search must not hide what has happened meanwhile.
-        earlier = (self._last_searched or before) if now.is_complete else before
+        last = self._last_searched
+        is_recent = last is not None and now.at - last.at <= _LOOK_BACK_SECONDS
+        earlier = last if is_recent and now.is_complete else before
         if earlier is not None and passed_offsets(earlier, now):
             async with self._brokers.cluster() as cluster:
                 if found := await overtaken_groups(cluster, earlier, now):

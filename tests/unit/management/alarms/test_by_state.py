@@ -283,6 +283,20 @@ def test_one_failure_does_not_hide_an_overtaken_group(failure, monkeypatch) -> N
     assert describe.call_count == len(results)
 
 
+def test_old_offsets_do_not_blame_a_group_for_a_strangers_fetch(monkeypatch) -> None:
+    tp = TopicPartition("a.b", 0)
+    first = reading()._replace(groups={"g": {tp: 20}})
+    incomplete = reading()._replace(at=540.0, groups={"g": {tp: 100}}, has_all_groups=False)
+    last = reading()._replace(at=600.0, groups={"g": {tp: 110}})
+    leader = last.brokers[1].partitions[tp]
+    leader.log_start_offset, leader.missed_offset, leader.failed_fetches = 50, 30, 1
+    monkeypatch.setattr(console_problems, "overtaken_groups", AsyncMock(return_value=["group g"]))
+    problems = console_problems.ConsoleProblems(SimpleNamespace(cluster=nullcontext))
+    for before, now in pairwise([None, first, incomplete, last]):
+        asyncio.run(problems.search(before, now, {}))
+    assert not problems.current()
+
+
 @pytest.mark.parametrize("silence", ["second_is_up", "second_reports"])
 def test_a_missed_report_does_not_hide_records_that_were_deleted_early(consoles, silence) -> None:
     consoles.channel()
