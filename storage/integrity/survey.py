@@ -79,6 +79,11 @@ def _sector_moduli(batch: BatchPosition) -> tuple[int, ...]:
     return (256 ** max(8 - to_sector_end, 0),) if to_sector_end < LOG_OVERHEAD else ()
 
 
+def _has_room(batch: BatchPosition, moduli: tuple[int, ...], end: int) -> bool:
+    """Return whether the true offsets may be higher by one of ``moduli``, yet below ``end``."""
+    return any(batch.base_offset < each < end - batch.last_offset for each in moduli)
+
+
 def _is_next(batch: BatchPosition, previous: BatchPosition | None) -> bool:
     return previous is not None and batch.position == previous.position + previous.size
 
@@ -309,30 +314,25 @@ class BatchReader:
         # Nothing confirms the offset, and one that is too low would hide the loss before it.
         if self._follows_lost_sector(batch, self._limit):
             return True
-        if is_vouched or not follows_zeros:
-            return False
+        return follows_zeros and not is_vouched and self._may_begin_in_zeros(batch, expected)
+
+    def _may_begin_in_zeros(self, batch: BatchPosition, expected: int) -> bool:
+        """Return whether the zeros before a batch may reach into its unconfirmed offset."""
         if batch.base_offset == 0:  # no bytes would precede the log's first batch
             return True
-        # Compaction explains the room, and a value a few zeros.
-        is_explained = self._may_be_compacted and not self._follows_zeros(batch, _SECTOR)
-        return not is_explained and self._leaves_room(batch, expected)
-
-    def _leaves_room(self, batch: BatchPosition, expected: int) -> bool:
-        """Return whether the batch's place may have held an offset that shrinks to this one."""
+        if self._may_be_compacted and not self._follows_zeros(batch, _SECTOR):
+            return False  # compaction explains the room, and a value a few zeros
         later = self._valid_batches_after(batch.position + batch.size, expected)
         if following := next(later, None):
             end = following.base_offset
         else:
             end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
-        return any(batch.base_offset < each < end - batch.last_offset for each in _OFFSET_MODULI)
+        return _has_room(batch, _OFFSET_MODULI, end)
 
     def _follows_lost_sector(self, batch: BatchPosition, end: int) -> bool:
         """Return whether a zeroed sector ends in a batch's offset that has room up to ``end``."""
-        has_room = any(
-            batch.base_offset < each < end - batch.last_offset for each in _sector_moduli(batch)
-        )
         sector = batch.position + -batch.position % _SECTOR - _SECTOR
-        return has_room and self._are_zeros(sector, _SECTOR)
+        return _has_room(batch, _sector_moduli(batch), end) and self._are_zeros(sector, _SECTOR)
 
     def _follows_zeros(self, batch: BatchPosition, size: int) -> bool:
         return self._are_zeros(batch.position - size, size)

@@ -223,8 +223,9 @@ class LogRecovery:
         Otherwise, a start after a crash would take the loss for a gap that compaction has left.
         """
         end = segment.offset_limit
-        is_excused = self.witnesses.marker(end, GAP_SUFFIX) == end - 1
-        if is_excused or not segment.may_be_compacted or end > recovery_point:
+        if not segment.may_be_compacted or end > recovery_point:
+            return
+        if self.witnesses.marker(end, GAP_SUFFIX) == end - 1:  # a known gap
             return
         self.noted_ends[end - 1] = -1
         files, entries = self._files, self.noted_ends | self.witnesses.known
