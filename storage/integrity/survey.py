@@ -92,14 +92,6 @@ def _is_above(batch: BatchPosition, previous: BatchPosition | None) -> bool:
     return previous is not None and batch.base_offset > previous.last_offset
 
 
-def _leads_up_to(damaged: BatchPosition | None, batch: BatchPosition) -> bool:
-    """Return whether a damaged header's length and offsets fit the batch after it."""
-    if damaged is None or not _is_next(batch, damaged):
-        return False
-    count = 1 if damaged.header is None else damaged.header.records_count
-    return _is_above(batch, damaged) or batch.base_offset == damaged.base_offset + count
-
-
 class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
@@ -271,11 +263,22 @@ class BatchReader:
             if damaged is not None and not self._ends_before(damaged, batch.position):
                 continue
             is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
-            is_vouched = _leads_up_to(stated, batch)
+            is_vouched = self._leads_up_to(stated, batch)
             if not is_low and not self._has_lost_offset(batch, expected, is_vouched=is_vouched):
                 return batch
             doubted = batch
         return None
+
+    def _leads_up_to(self, damaged: BatchPosition | None, batch: BatchPosition) -> bool:
+        """Return whether a damaged header's length and offsets fit the batch after it."""
+        if damaged is None or not _is_next(batch, damaged):
+            return False
+        if _is_above(batch, damaged):
+            return True
+        # The record count also gives the last offset, unless zeros or compaction have lowered it.
+        count = 1 if damaged.header is None else damaged.header.records_count
+        is_usable = count > 0 and not self._may_be_compacted
+        return is_usable and batch.base_offset == damaged.base_offset + count
 
     def _ends_before(self, damaged: BatchPosition, position: int) -> bool:
         """Return whether a batch's stated length, or else its CRC, ends it by ``position``."""

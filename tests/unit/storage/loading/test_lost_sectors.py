@@ -191,6 +191,19 @@ def test_a_damaged_header_does_not_vouch_for_an_offset_within_its_own(tmp_path):
     assert surveyed(tmp_path, first[:-20] + bytes(27) + batch_at(300)[7:], 301) == []
 
 
+def test_a_zeroed_record_count_does_not_vouch_for_a_zeroed_offset(tmp_path):
+    up_to_count = batch_at(0)[:57].ljust(len(batch_at(0)), b"\0")
+    data = up_to_count + bytes(8) + batch_at(1)[8:] + batch_at(2)
+    assert surveyed(tmp_path, data, 3) == [2]
+
+
+def test_a_compacted_batchs_record_count_does_not_vouch_for_an_offset(tmp_path):
+    records = [Record(offset, 1, b"key", b"v") for offset in (*range(43), 299)]
+    first = bytes(build_batch(records, base_offset=0))
+    data = first[:-20] + bytes(27) + batch_at(300)[7:] + batch_at(301)  # 300 now reads as 44
+    assert surveyed(tmp_path, data, 302, may_be_compacted=True) == [301]
+
+
 @pytest.mark.parametrize(("zeroed", "intact"), [(6, [300, 305]), (7, [305])])
 def test_a_gap_does_not_confirm_an_offset_in_a_lost_sector(tmp_path, zeroed, intact):
     data = bytes(512) + batch_at(300)[zeroed:] + batch_at(305)
