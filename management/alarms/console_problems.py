@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.client.admin.statistics import Reading
-from kavka.management.alarms.overtaken import overtaken_groups, passed_offsets
+from kavka.management.alarms.overtaken import OvertakenSearch
 from kavka.management.instances.supervisor_problems import published_details
 from kavka.management.instances.supervisor_status import is_supervised
 from kavka.management.instances.views import own_folder
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from kavka.management.any_broker import AnyBroker
 
 _SEARCH_SECONDS: Final = 5.0
-_LOOK_BACK_SECONDS: Final = 330.0  # older offsets could blame a group for another one's fetch
 _OVERTAKEN_SECONDS: Final = 600.0  # two retention checks, so that a slow group is one incident
 
 
@@ -36,10 +35,9 @@ class ConsoleProblems:
             Kind.ZOOKEEPER_CRASHING: partial(_from_supervisor, Kind.ZOOKEEPER_CRASHING),
         }
         """Functions that return the details of a problem. Other parts of the console add theirs."""
-        self._brokers = brokers
         self._problems = StandingProblems(time.monotonic)
         self._queried: set[Kind] = set()
-        self._last_searched: Reading | None = None  # the latest complete reading
+        self._overtaken = OvertakenSearch(brokers)
 
     @property
     def unknown(self) -> set[Kind]:
@@ -67,16 +65,8 @@ class ConsoleProblems:
         self._queried.add(kind)
 
     async def _find_overtaken(self, before: Reading | None, now: Reading) -> None:
-        # An incomplete reading or a failed search must not hide what has happened meanwhile.
-        last = self._last_searched
-        is_recent = last is not None and now.at - last.at <= _LOOK_BACK_SECONDS
-        earlier = last if is_recent and now.is_complete else before
-        if earlier is not None and passed_offsets(earlier, now):
-            async with self._brokers.cluster() as cluster:
-                if found := await overtaken_groups(cluster, earlier, now):
-                    self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
-        if now.is_complete:
-            self._last_searched = now
+        if found := await self._overtaken.find(before, now):
+            self._problems.set(Kind.GROUP_OVERTAKEN, found, seconds=_OVERTAKEN_SECONDS)
 
 
 async def _missing_supervisor() -> list[str]:

@@ -187,16 +187,18 @@ def alarm_values(
 
 
 def as_baseline(now: "Reading", before: "Reading | None") -> "Reading":
-    """Return ``now`` with the earlier counters of each broker that has sent no report.
+    """Return ``now`` with the earlier report of each broker that has sent none.
 
     The next comparison then includes what such a broker has counted meanwhile.
     """
     brokers = dict(now.brokers)
     for node, broker in now.brokers.items():
         earlier = None if before is None else before.brokers.get(node)
-        if broker is None:
-            brokers[node] = earlier
-        elif broker.report is None and earlier is not None:
+        if earlier is None:
+            continue
+        if broker is None:  # its partitions may have other leaders by now
+            brokers[node] = earlier._replace(partitions={})
+        elif broker.report is None:
             brokers[node] = broker._replace(report=earlier.report)
     return now._replace(brokers=brokers)
 

@@ -1,54 +1,96 @@
 """The search for running groups whose unread records were deleted."""
 
 from collections import defaultdict
-from typing import Final
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.groups import Group, describe_groups
 from kavka.client.admin.statistics import Reading
-from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.management.metrics.values import leader_statistics
+from kavka.protocol.messages.k30000_describe_statistics import PartitionStatistics
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.runtime.texts import tr
 
+if TYPE_CHECKING:
+    from kavka.management.any_broker import AnyBroker
+
 _MARKERS: Final = 1  # a group that has read everything may not have committed past the last marker
+_LOOK_BACK_SECONDS: Final = 270.0  # older offsets could blame a group for another one's fetch
+
+_Key = tuple[str, TopicPartition]  # a group, and one of its partitions
 
 
-def passed_offsets(before: Reading, now: Reading) -> dict[str, set[TopicPartition]]:
-    """Return, by group, the partitions whose start has overtaken the group between two readings."""
-    earlier = leader_statistics(before)
-    later = leader_statistics(now)
-    has_transactions = TRANSACTION_STATE_TOPIC in now.topics
-    passed: defaultdict[str, set[TopicPartition]] = defaultdict(set)
-    for group in now.groups.keys() - now.share_lags.keys():
-        for tp, offset in now.groups[group].items():
-            if tp not in earlier or tp not in later:
-                continue
-            start = later[tp].log_start_offset
-            has_deleted = start > earlier[tp].log_start_offset
-            # If no record follows, the rest may have been aborted, and so never gets committed.
-            may_be_aborted = has_transactions and start == later[tp].high_watermark
-            is_behind_start = 0 <= offset < start - _MARKERS and not may_be_aborted
-            # A consumer resets such an offset within seconds, so its failed fetch counts too.
-            has_failed = later[tp].failed_fetches > earlier[tp].failed_fetches
-            earlier_offset = before.groups.get(group, {}).get(tp, offset)
-            has_missed = 0 <= earlier_offset <= later[tp].missed_offset < start - _MARKERS
-            if (has_deleted and is_behind_start) or (has_failed and has_missed):
-                passed[group].add(tp)
-    return passed
+class _Position(NamedTuple):
+    """A group's offset in a partition, and the leader's statistics in the same reading."""
+
+    offset: int
+    leader: PartitionStatistics
+    at: float
 
 
-async def overtaken_groups(cluster: ClusterClient, before: Reading, now: Reading) -> list[str]:
-    """Name the overtaken groups that are running. Raises KafkaError and BrokerUnavailable."""
-    passed = passed_offsets(before, now)
-    found: list[str] = []
-    for name, group in (await describe_groups(cluster, sorted(passed))).items():
-        members = group.members if isinstance(group, Group) else []
-        assigned = {tp for member in members for tp in member.assigned_partitions()}
-        earlier = before.groups.get(name, {})
-        # A consumer that assigns its partitions itself is no member, but it commits.
-        moving = {tp for tp, offset in now.groups[name].items() if offset > earlier.get(tp, offset)}
-        if affected := passed[name] & (assigned | moving):
-            subject = tr("group %(name)s", name=name)
-            found.append(f"{subject}: {format_list(map(str, sorted(affected)))}")
-    return found
+class OvertakenSearch:
+    """The comparison of each group's position in a partition with the last one that was searched.
+
+    A silent leader, an unavailable coordinator or a failed search thus only delays a finding.
+    """
+
+    def __init__(self, brokers: "AnyBroker") -> None:
+        self._brokers = brokers
+        self._searched: dict[_Key, _Position] = {}
+
+    async def find(self, before: Reading | None, now: Reading) -> list[str]:
+        """Name the overtaken groups that are running. Raises KafkaError and BrokerUnavailable."""
+        positions = _positions(now)
+        earlier_leaders = {} if before is None else leader_statistics(before)
+        has_transactions = TRANSACTION_STATE_TOPIC in now.topics
+        passed: defaultdict[str, dict[TopicPartition, bool]] = defaultdict(dict)
+        for (group, tp), later in positions.items():
+            earlier = self._searched.get((group, tp))
+            if earlier is None and tp in earlier_leaders:  # the group's first commit
+                earlier = later._replace(leader=earlier_leaders[tp])
+            if earlier is not None and _is_passed(earlier, later, has_transactions):
+                passed[group][tp] = later.offset > earlier.offset
+        found = await self._running(passed) if passed else []
+        oldest = now.at - _LOOK_BACK_SECONDS
+        recent = {key: each for key, each in self._searched.items() if each.at >= oldest}
+        self._searched = recent | positions
+        return found
+
+    async def _running(self, passed: Mapping[str, Mapping[TopicPartition, bool]]) -> list[str]:
+        """Name the groups that use a passed partition. ``passed`` says whether each offset rose."""
+        async with self._brokers.cluster() as cluster:
+            groups = await describe_groups(cluster, sorted(passed))
+        found: list[str] = []
+        for name, group in groups.items():
+            members = group.members if isinstance(group, Group) else []
+            assigned = {tp for member in members for tp in member.assigned_partitions()}
+            # A consumer that assigns its partitions itself is no member, but it commits.
+            affected = [tp for tp, has_risen in passed[name].items() if has_risen or tp in assigned]
+            if affected:
+                subject = tr("group %(name)s", name=name)
+                found.append(f"{subject}: {format_list(map(str, sorted(affected)))}")
+        return found
+
+
+def _positions(reading: Reading) -> dict[_Key, _Position]:
+    leaders = leader_statistics(reading)
+    return {
+        (group, tp): _Position(offset, leaders[tp], reading.at)
+        for group in reading.groups.keys() - reading.share_lags.keys()
+        for tp, offset in reading.groups[group].items()
+        if tp in leaders
+    }
+
+
+def _is_passed(earlier: _Position, later: _Position, has_transactions: bool) -> bool:
+    """Return whether a partition's start has overtaken a group between two positions."""
+    start = later.leader.log_start_offset
+    has_deleted = start > earlier.leader.log_start_offset
+    # If no record follows, the rest may have been aborted, and so never gets committed.
+    may_be_aborted = has_transactions and start == later.leader.high_watermark
+    is_behind_start = 0 <= later.offset < start - _MARKERS and not may_be_aborted
+    # A consumer resets such an offset within seconds, so its failed fetch counts too.
+    has_failed = later.leader.failed_fetches > earlier.leader.failed_fetches
+    has_missed = 0 <= earlier.offset <= later.leader.missed_offset < start - _MARKERS
+    return (has_deleted and is_behind_start) or (has_failed and has_missed)

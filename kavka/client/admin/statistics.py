@@ -82,11 +82,6 @@ class Reading(NamedTuple):
     has_all_groups: bool = True  # False if a coordinator or some group's offsets were unavailable
     registered: frozenset[int] = frozenset()  # the brokers in the metadata
 
-    @property
-    def is_complete(self) -> bool:
-        """Whether all registered brokers have responded, and all groups are included."""
-        return self.has_all_groups and all(self.brokers.get(each) for each in self.registered)
-
 
 async def read(brokers: "RequestSender", cluster: "ClusterClient", known: Iterable[int]) -> Reading:
     """Read the metric counters of all brokers and the offsets of all groups.

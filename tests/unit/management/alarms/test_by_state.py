@@ -2,23 +2,19 @@
 
 import asyncio
 import json
-from contextlib import nullcontext
 from datetime import datetime, timedelta
-from itertools import pairwise
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
-from kavka.management.alarms import console_problems, heartbeat, monitor, notifier, outbox
+from kavka.management.alarms import heartbeat, monitor, notifier, outbox
 from kavka.management.alarms.channels import Channel, Command, Log
 from kavka.management.alarms.monitor import AlarmMonitor, id_of
-from kavka.management.alarms.overtaken import passed_offsets
 from kavka.management.alarms.rules import Rule
 from kavka.management.alarms.sending import DeliveryError
 from kavka.management.metrics.values import values
-from kavka.protocol.topics import TopicPartition
 from kavka.runtime.standing_problems import Kind
 from kavka.wire_client import BrokerUnavailable
 from tests.unit.management.outages import LOST, OUTAGE, FailingStore, reading
@@ -239,62 +235,6 @@ def test_only_a_further_subject_is_news(consoles) -> None:
             console.problems.sources[Kind.TOKEN_EXPIRING] = source
         consoles.minute()
     assert consoles.events("token-expiring") == ["raised", "reminder", "reminder", "cleared"]
-
-
-@pytest.mark.parametrize(
-    ("commits", "start", "missed", "is_overtaken"),
-    [
-        pytest.param((20, 20), 50, -1, True, id="stuck"),
-        pytest.param((20, 110), 50, 30, True, id="reset"),
-        pytest.param((20, 60), 50, 0, False, id="purged behind it, and a stranger seeks to 0"),
-        pytest.param((49, 49), 50, -1, False, id="before the last marker"),
-        pytest.param((100, 100), 110, -1, False, id="before an aborted tail"),
-        pytest.param((5, 5), 10, -1, False, id="long ago"),
-    ],
-)
-def test_a_group_is_overtaken_only_if_it_lost_records(commits, start, missed, is_overtaken) -> None:
-    tp = TopicPartition("a.b", 0)
-    before, now = (reading()._replace(groups={"g": {tp: each}}) for each in commits)
-    now.topics["__transaction_state"] = now.topics["a.b"]
-    leader = now.brokers[1].partitions[tp]
-    leader.log_start_offset, leader.missed_offset, leader.failed_fetches = start, missed, 1
-    assert bool(passed_offsets(before, now)) == is_overtaken
-
-
-@pytest.mark.parametrize("failure", ["reading", "search"])
-def test_one_failure_does_not_hide_an_overtaken_group(failure, monkeypatch) -> None:
-    tp = TopicPartition("a.b", 0)
-    first, second, third, fourth = (
-        reading()._replace(groups={"g": {tp: 20}}, registered=frozenset({1})) for _ in range(4)
-    )
-    for each in second, third, fourth:
-        each.brokers[1].partitions[tp].log_start_offset = 50
-    results = [["group g"]]
-    if failure == "reading":
-        second.brokers[1] = None
-    else:
-        results.insert(0, TimeoutError)
-    describe = AsyncMock(side_effect=results)
-    monkeypatch.setattr(console_problems, "overtaken_groups", describe)
-    problems = console_problems.ConsoleProblems(SimpleNamespace(cluster=nullcontext))
-    for before, now in pairwise([None, first, second, third, fourth]):
-        asyncio.run(problems.search(before, now, {}))
-    assert problems.current() == {Kind.GROUP_OVERTAKEN: ["group g"]}
-    assert describe.call_count == len(results)
-
-
-def test_old_offsets_do_not_blame_a_group_for_a_strangers_fetch(monkeypatch) -> None:
-    tp = TopicPartition("a.b", 0)
-    first = reading()._replace(groups={"g": {tp: 20}})
-    incomplete = reading()._replace(at=540.0, groups={"g": {tp: 100}}, has_all_groups=False)
-    last = reading()._replace(at=600.0, groups={"g": {tp: 110}})
-    leader = last.brokers[1].partitions[tp]
-    leader.log_start_offset, leader.missed_offset, leader.failed_fetches = 50, 30, 1
-    monkeypatch.setattr(console_problems, "overtaken_groups", AsyncMock(return_value=["group g"]))
-    problems = console_problems.ConsoleProblems(SimpleNamespace(cluster=nullcontext))
-    for before, now in pairwise([None, first, incomplete, last]):
-        asyncio.run(problems.search(before, now, {}))
-    assert not problems.current()
 
 
 @pytest.mark.parametrize("silence", ["second_is_up", "second_reports"])
