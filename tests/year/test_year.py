@@ -29,6 +29,8 @@ MONTH_DAYS = 28  # whole weeks, so that all months have the same jobs
 FULL_YEAR = 13
 MONTHS = int(os.environ.get("YEAR_MONTHS", FULL_YEAR))
 MINUTES_IN_A_ROW = 10
+SHORT_SKIP_SECONDS = 5  # far below replica.lag.time.max.ms
+ABORT_SECONDS = 80  # transaction.timeout.ms, and two checks for it
 MACHINE_RULES = {"cpu-core-load", "memory-usage", "volume-usage", "disk-usage"}
 """The rules that measure the real machine, which other tests share."""
 
@@ -82,12 +84,23 @@ class Year:
                 samples.append(footprint.measure(self.deployment))
         self.workload.use_temporary_topic()
         self.workload.abandon_transaction()
+        self.pass_transaction_timeout()
         self.pass_minutes()
         self.workload.verify()
         for page in ("/", "/monitoring", "/alarms", "/capacity"):
             self.deployment.get(page)
         written = footprint.written(self.deployment) - written_before
         return footprint.average(samples) | written
+
+    def pass_transaction_timeout(self) -> None:
+        """Let the coordinator abort, in skips that are too short to make followers lag.
+
+        If the abort's write came with a minute's skip, the ISR would shrink and raise an alarm.
+        """
+        end = self.clock.now() + ABORT_SECONDS
+        while self.clock.now() < end:
+            self.deployment.await_idle()
+            self.clock.skip_to_next(SHORT_SKIP_SECONDS)
 
     def pass_minutes(self) -> None:
         for _ in range(MINUTES_IN_A_ROW):
