@@ -389,13 +389,6 @@ MUTANTS: Final = (
         seed=2,
     ),
     Mutant(
-        "ISR writes are conditional",
-        isr_writer,
-        "SetData",
-        _unconditional,
-        seed=17,
-    ),
-    Mutant(
         "a new leader resets its follower state",
         RemoteReplica,
         "begin_epoch",
@@ -566,6 +559,11 @@ HIDDEN_CHANGE: Final = Mutant(
     _rejection_is_final,
 )
 """Random schedules catch this one too rarely, so a directed schedule does."""
+
+UNCONDITIONAL_ISR: Final = Mutant(
+    "ISR writes are conditional", isr_writer, "SetData", _unconditional
+)
+"""The same schedule catches this one: a deposed leader must retry its write."""
 
 UNFENCED_CONTROLLER: Final = Mutant(
     "a deposed controller's writes are fenced by the controller epoch",

@@ -125,6 +125,8 @@ class ZooKeeper:
             state = self._states[tp] = znodes.decode_state(path, self.tree.get(path)[0])
             if before is None or before.leader != state.leader:
                 self._led_since[tp] = self.world.now
+            if before is not None and state.leader_epoch < before.leader_epoch:
+                self.world.violation(f"the leader epoch of {tp} went back: {before}, then {state}")
         self.world.changed(f"{tp}: {self.state(tp)}")
 
     def state(self, tp: TopicPartition) -> StateNode | None:

@@ -2,9 +2,10 @@
 
 import pytest
 
-from tests.simulator.mutants import HIDDEN_CHANGE, MUTANTS, Mutant, broken
+from tests.simulator.mutants import HIDDEN_CHANGE, MUTANTS, UNCONDITIONAL_ISR, Mutant, broken
 from tests.simulator.scenario import simulate
 from tests.simulator.steps import assert_no_lone_ack_after_a_lost_isr_response
+from tests.simulator.world import InvariantViolation
 
 pytestmark = pytest.mark.simulator
 
@@ -24,4 +25,9 @@ def test_the_simulator_detects_the_mutant(mutant: Mutant) -> None:
 
 def test_a_directed_schedule_detects_the_hidden_isr_change_mutant(monkeypatch) -> None:
     with broken(HIDDEN_CHANGE), pytest.raises(AssertionError, match="acknowledged alone"):
+        assert_no_lone_ack_after_a_lost_isr_response(monkeypatch)
+
+
+def test_a_directed_schedule_detects_the_unconditional_isr_write_mutant(monkeypatch) -> None:
+    with broken(UNCONDITIONAL_ISR), pytest.raises(InvariantViolation, match=r"epoch .* went back"):
         assert_no_lone_ack_after_a_lost_isr_response(monkeypatch)
