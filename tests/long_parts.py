@@ -11,6 +11,7 @@ PARTS = {
     "rehearsal-seeds": "rehearsal/.*seed",
     "rehearsal-losses": "rehearsal/test_open_clients.*(loss|commit)",
     "rehearsal-clients": "rehearsal/test_open_clients",
+    "rehearsal-machines": r"rehearsal/.*\[machines",
     "rehearsal": "rehearsal/",
     "upstream": "upstream/",
     "containers": "containers/",
