@@ -80,6 +80,12 @@ ALLOWED = [
         "kafka-python-transactional hangs: it dropped a request",
         "reference/operations.md#running-clients",
     ),
+    Allowed(
+        "retire-machine|replace-machine|fewer-brokers",
+        "open-clients",
+        "librdkafka-admin fails: .*waiting for controller",
+        "reference/operations.md#running-clients",
+    ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 
