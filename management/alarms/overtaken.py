@@ -1,7 +1,7 @@
 """The search for running groups whose unread records were deleted."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.groups import Group, describe_groups
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kavka.management.any_broker import AnyBroker
 
 _MARKERS: Final = 1  # a group that has read everything may not have committed past the last marker
-_LOOK_BACK_SECONDS: Final = 270.0  # older offsets could blame a group for another one's fetch
+_LOOK_BACK_SECONDS: Final = 330.0  # older offsets could blame a group for another one's fetch
 
 _Key = tuple[str, TopicPartition]  # a group, and one of its partitions
 
@@ -26,13 +26,13 @@ class _Position(NamedTuple):
 
     offset: int
     leader: PartitionStatistics
-    at: float
+    at: float  # of the latest reading that had this offset
 
 
 class OvertakenSearch:
     """The comparison of each group's position in a partition with the last one that was searched.
 
-    A silent leader, an unavailable coordinator or a failed search thus only delays a finding.
+    A silent leader, or a few minutes without the group's offsets, thus only delays a finding.
     """
 
     def __init__(self, brokers: "AnyBroker") -> None:
@@ -41,6 +41,7 @@ class OvertakenSearch:
 
     async def find(self, before: Reading | None, now: Reading) -> list[str]:
         """Name the overtaken groups that are running. Raises KafkaError and BrokerUnavailable."""
+        self._searched = dict(_still_valid(self._searched, now))
         positions = _positions(now)
         earlier_leaders = {} if before is None else leader_statistics(before)
         has_transactions = TRANSACTION_STATE_TOPIC in now.topics
@@ -52,9 +53,7 @@ class OvertakenSearch:
             if earlier is not None and _is_passed(earlier, later, has_transactions):
                 passed[group][tp] = later.offset > earlier.offset
         found = await self._running(passed) if passed else []
-        oldest = now.at - _LOOK_BACK_SECONDS
-        recent = {key: each for key, each in self._searched.items() if each.at >= oldest}
-        self._searched = recent | positions
+        self._searched |= positions
         return found
 
     async def _running(self, passed: Mapping[str, Mapping[TopicPartition, bool]]) -> list[str]:
@@ -81,6 +80,19 @@ def _positions(reading: Reading) -> dict[_Key, _Position]:
         for tp, offset in reading.groups[group].items()
         if tp in leaders
     }
+
+
+def _still_valid(
+    positions: Mapping[_Key, _Position], now: Reading
+) -> Iterator[tuple[_Key, _Position]]:
+    """Yield the earlier positions whose offset ``now`` confirms, and the recent ones."""
+    for (group, tp), position in positions.items():
+        offset = now.groups.get(group, {}).get(tp)
+        is_deleted = offset is None and now.has_all_groups
+        if offset == position.offset:
+            yield (group, tp), position._replace(at=now.at)
+        elif not is_deleted and now.at - position.at <= _LOOK_BACK_SECONDS:
+            yield (group, tp), position
 
 
 def _is_passed(earlier: _Position, later: _Position, has_transactions: bool) -> bool:

@@ -563,7 +563,7 @@ HIDDEN_CHANGE: Final = Mutant(
 UNCONDITIONAL_ISR: Final = Mutant(
     "ISR writes are conditional", isr_writer, "SetData", _unconditional
 )
-"""The same schedule catches this one: a deposed leader must retry its write."""
+"""A directed schedule catches this one: a deposed leader must retry its write."""
 
 UNFENCED_CONTROLLER: Final = Mutant(
     "a deposed controller's writes are fenced by the controller epoch",

@@ -35,9 +35,9 @@ def reading(offset=20, start=10, *, leader=1, missed=-1, failed=0, **fields) -> 
 def alarms(monkeypatch):
     """A function that takes a reading per minute, and returns the minutes that find the group."""
 
-    def search(*readings: Reading, times_out_at: int = -1) -> list[int]:
+    def search(*readings: Reading, timeouts=()) -> list[int]:
         async def describe_groups(cluster, names):
-            if minute == times_out_at:
+            if minute in timeouts:
                 raise TimeoutError
             member = SimpleNamespace(assigned_partitions=lambda: [TP])
             return dict.fromkeys(names, SimpleNamespace(members=[member]))
@@ -51,8 +51,7 @@ def alarms(monkeypatch):
             now = each._replace(at=60.0 * minute)
             asyncio.run(problems.search(before, now, {}))
             before = as_baseline(now, before)
-            if details := problems.current().get(Kind.GROUP_OVERTAKEN):
-                assert details == ["group g: a.b-0"]
+            if "group g: a.b-0" in problems.current().get(Kind.GROUP_OVERTAKEN, ()):
                 found.append(minute)
         return found
 
@@ -91,7 +90,7 @@ def test_a_missed_reading_does_not_hide_the_group(alarms, unknown, has_all_group
 
 
 def test_a_failed_search_does_not_hide_the_group(alarms) -> None:
-    assert alarms(reading(), *[reading(start=50)] * 3, times_out_at=1) == [2]
+    assert alarms(reading(), *[reading(start=50)] * 3, timeouts=[1]) == [2]
 
 
 @pytest.mark.parametrize(
@@ -116,3 +115,21 @@ def test_a_dead_leaders_counters_do_not_hide_a_failed_fetch(alarms) -> None:
 
 def test_a_dead_leaders_start_does_not_count_against_a_new_group(alarms) -> None:
     assert not alarms(reading(None, leader=2), reading(None, 50), reading(20, 50))
+
+
+def test_a_long_absence_of_the_leader_does_not_hide_the_group(alarms) -> None:
+    away = reading(leader=None)
+    assert alarms(reading(leader=2), *[away] * 10, reading(20, 50, leader=2)) == [11]
+
+
+def test_a_deleted_groups_offset_does_not_count_against_its_namesake(alarms) -> None:
+    deleted = reading(None), reading(None, 50)
+    assert not alarms(reading(20), *deleted, reading(110, 50, missed=30, failed=1))
+
+
+def test_old_offsets_also_expire_while_searches_fail(alarms) -> None:
+    def beside_a_stuck_group(each: Reading) -> Reading:
+        return each._replace(groups={**each.groups, "stuck": {TP: 0}})
+
+    healthy = [reading(20), *[reading(100, 50)] * 10, reading(110, 50, missed=30, failed=1)]
+    assert not alarms(*map(beside_a_stuck_group, healthy), timeouts=range(1, 11))
