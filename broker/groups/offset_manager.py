@@ -80,9 +80,13 @@ class OffsetManager:
         if group is None:
             done({partition: error for partition, _ in commit.offsets})
             return
+        of_predecessors = self._meant_for_predecessors(group, commit)
+        if of_predecessors and commit.producer is not None:
+            # The transaction must abort, or it would publish its output without these offsets.
+            done({partition: ErrorCode.ILLEGAL_GENERATION for partition, _ in commit.offsets})
+            return
         results: PartitionErrors = {}
         accepted: list[tuple[TopicPartition, CommittedOffset]] = []
-        of_predecessors = self._meant_for_predecessors(group, commit)
         for partition, value in commit.offsets:
             if self._is_oversized(value):
                 results[partition] = ErrorCode.OFFSET_METADATA_TOO_LARGE

@@ -4,6 +4,7 @@ import os
 import shutil
 
 import pytest
+from confluent_kafka import KafkaException, Producer, TopicPartition
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.protocol.messages import k22_init_producer_id as k22
@@ -13,7 +14,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.runtime.clock import SystemClock
 from tests.support.broker_process import running_broker, wait_for
 from tests.support.cli import kavka
-from tests.support.stale_commit import commit_after_recreation
+from tests.support.stale_commit import commit_after_recreation, member_after_recreation
 from tests.support.wire import WireClient
 
 
@@ -116,6 +117,25 @@ def test_a_restart_does_not_let_the_position_through(broker):
 
 def test_a_member_that_has_read_the_recreated_topic_may_commit(broker):
     assert "recreated" in commit_after_recreation(broker, "consumer", leader_epoch=1)
+
+
+def test_a_transaction_cannot_commit_without_its_position(broker):
+    producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": "app"})
+    producer.init_transactions(120)
+
+    def commit(*topics):
+        positions = [TopicPartition(each, 0, 1) for each in topics]
+        producer.begin_transaction()
+        producer.send_offsets_to_transaction(positions, member.consumer_group_metadata(), 120)
+        producer.commit_transaction(120)
+
+    with member_after_recreation(broker, "consumer") as member:
+        with pytest.raises(KafkaException, match="ILLEGAL_GENERATION") as raised:
+            commit("kept", "recreated")
+        assert raised.value.args[0].txn_requires_abort()
+        producer.abort_transaction(120)
+        commit("kept")
+        assert member.committed([TopicPartition("kept", 0)], timeout=120)[0].offset == 1
 
 
 def test_a_test_broker_counts_producer_ids_from_zero():
