@@ -5,7 +5,8 @@
 1. Reject an outdated ZooKeeper, before its cluster id and configs are used.
 2. Compare the log directories with their history, to find those that may have lost writes.
 3. Wait until no other process holds the broker id. The next steps would harm a running broker.
-4. Set stray logs aside, and leave the ISRs of the replicas that may have lost writes.
+4. Set stray logs aside, and leave the ISRs of the replicas that may have lost writes. Report
+   the partitions that have no complete replica left.
 5. Begin a new generation. This erases the evidence of a loss, so it must follow step 4.
 6. Start counting metadata changes, for step 1 of the next start.
 7. Store the inherited settings, listen and register. From here on the broker can be elected.
@@ -24,14 +25,17 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.context import Broker
+from kavka.broker.health.lost_records import LostRecords
 from kavka.broker.inheritance.service import InheritedSettings
 from kavka.broker.observer import noting_traffic
+from kavka.broker.topic_configs import TopicConfigs
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.inbox.controller_inbox import DeletionSyncChannel
 from kavka.replication.membership import registration
+from kavka.replication.stale_disks.incomplete_logs import find_incomplete_logs
 from kavka.replication.stale_disks.unclean_start import leave_isrs
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -143,6 +147,7 @@ class Startup:
         # New records reuse the offsets of lost records. A new leader epoch lets running consumers
         # (KIP-320) and share partitions tell them apart.
         await leave_isrs(broker.store, broker.node_id, directories.loss, topics)
+        await self._report_losses(broker, topics)
         await directories.clear_data_loss()
         await self._save_overrides()
         await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
@@ -167,7 +172,8 @@ class Startup:
         # Wait before writing to the store, so that a second process with the same broker id cannot
         # harm the one that is already running.
         await membership.wait_for_id(has_latest_disk=history.is_latest)
-        await reconcile_logs(broker.store, broker.node_id, broker.logs, self._config)
+        topics = await reconcile_logs(broker.store, broker.node_id, broker.logs, self._config)
+        await self._report_losses(broker, topics)
         await history.begin_generation()
         heads = LostHeads(broker.store, broker.node_id, broker.logs)
         await heads.publish()
@@ -194,6 +200,17 @@ class Startup:
         await membership.join(partial(self._listen, broker))
         await _start_coordinators(broker, inbox)
         broker.dispatcher.release_clients()
+
+    async def _report_losses(self, broker: Broker, topics: Mapping[str, TopicNode | None]) -> None:
+        """Report the partitions that may have lost records, now and in later elections."""
+        configs = TopicConfigs(self._config, broker.override_store)
+        log_ends = await find_incomplete_logs(
+            broker.store, broker.node_id, broker.logs, topics, configs.get
+        )
+        advice = LostRecords(broker.store, broker.node_id, broker.problems)
+        await advice.start(log_ends)
+        broker.controller.on_unclean_election = advice.report_unclean_election
+        self._teardown.callback(start_restarting(advice.watch).cancel)
 
     def _listen(self, broker: Broker) -> None:
         port = broker.listeners.advertised[0].port

@@ -41,6 +41,7 @@ LIVENESS: Final = "/kavka/liveness"
 BROKEN_LINKS: Final = "/kavka/broken_links"
 ISOLATED: Final = "/kavka/isolated"
 LOST_HEADS: Final = "/kavka/lost_heads"
+LOST_RECORDS: Final = "/kavka/lost_records"
 INTERNAL_SPREAD: Final = "/kavka/internal_spread"
 CHANGE_COUNTS: Final = "/kavka/change_counts"
 RECOVERY: Final = "/kavka/recovery"
@@ -114,6 +115,10 @@ def witness_path(broker_id: int) -> str:
 
 def diverged_path(broker_id: int) -> str:
     return f"{DIVERGED}/{broker_id}"
+
+
+def lost_records_path(broker_id: int) -> str:
+    return f"{LOST_RECORDS}/{broker_id}"
 
 
 def liveness_path(broker_id: int, broker_epoch: int) -> str:

@@ -332,6 +332,13 @@ groups:
         annotations:
           summary: "Prometheus is locked out"
           description: "Its API token expired, was revoked, or ended with a password. Give it a new token."
+      - alert: KavkaRecordsLost
+        expr: max by (job) (kavka_health_advice{condition="records_lost"}) == 1
+        for: 0m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records may have been lost"
+          description: "The broker's log lists all these partitions. Their groups can skip new records: stop each group that is past the named offset, and run kavka groups reset-offsets GROUP -t TOPIC:PARTITION --to-offset OFFSET --execute. If no offset is named, rewind with --to-datetime. Transactions of that time may be incomplete: check their results, and run kavka transactions find-hanging. Restart failed producers, and send the missing records again."
       - alert: KavkaDiskUsage
         expr: dms_broker_disk_usage > 85
         for: 2m

@@ -44,6 +44,7 @@ class Kind(StrEnum):
     GROUP_OVERTAKEN = auto()
     TOKEN_EXPIRING = auto()
     SCRAPE_REJECTED = auto()
+    RECORDS_LOST = auto()
 
 
 class StandingProblems:

@@ -111,6 +111,8 @@ class Controller:
         self._event_done = Signal()  # fires after every event
         self._task: asyncio.Task[None] | None = None
         self._unclean_elections = 0  # in earlier controller epochs
+        self.on_unclean_election: Callable[[list[TopicPartition]], None] = lambda partitions: None
+        """Callback for partitions whose new leader may lack records. Set it before ``start``."""
         self._losses = 0  # counts the events that may have taken /controller from this broker
         self._registered = True  # the broker is registered in the current session
         store.on_session_event(self._on_session)
@@ -271,6 +273,7 @@ class Controller:
                 self._remembers_deleted_epochs,
             )
             self._handlers = EventHandlers(self._active)
+            self._handlers.leadership.on_unclean_election = self.on_unclean_election
             await self._handlers.on_elected()
 
     async def _run_for_controller(self, epoch: int, previous_version: int) -> bool:

@@ -4,7 +4,7 @@ This module applies the rules in ``elections`` to new partitions, broker failure
 shutdown, reassignments and ElectLeaders requests.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Mapping, Set
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import NO_LEADER, TopicPartition
@@ -31,6 +31,7 @@ class LeaderElector:
         self._controller = controller
         self._cluster = controller.cluster
         self.log_ends = LogEnds(controller)
+        self.on_unclean_election: Callable[[list[TopicPartition]], None] = lambda partitions: None
 
     def has_leader(self, tp: TopicPartition) -> bool:
         """Return whether a partition's leader is alive and its log is online."""
@@ -51,15 +52,21 @@ class LeaderElector:
         """
         before = {tp: self._cluster.get(tp).state for tp in partitions}
         outcomes = await self._controller.decide(before, decision)
+        unreported = []
         for tp, state in before.items():
             partition = self._cluster.get(tp)
             if partition.state is not state and partition.state is not None:
                 leader = partition.state.leader
                 if state and leader not in (NO_LEADER, *state.complete, *state.last_known):
                     self._controller.unclean_elections += 1
+                    # The last complete replica reports its own loss before it registers.
+                    if self._cluster.brokers.keys().isdisjoint(state.last_known):
+                        unreported.append(tp)
                 skipped = () if excluded is None else excluded[tp]
                 targets = [replica for replica in partition.replicas if replica not in skipped]
                 batch.add_leader_and_isr(targets, tp, is_new=state is None)
+        if unreported:
+            self.on_unclean_election(unreported)
         return outcomes
 
     async def elect_missing_leaders(

@@ -27,11 +27,12 @@ from kavka.storage.manager import LogManager
 
 async def reconcile_logs(
     store: MetadataStore, broker_id: int, logs: LogManager, config: BrokerConfig
-) -> None:
+) -> Mapping[str, TopicNode | None]:
     """Bring a starting broker's logs and ZooKeeper into agreement, before the broker registers.
 
-    Sets stray logs aside, and leaves the ISRs of partitions that may have lost records. Raises
-    StoreError, LogDirectoryError, and RegistrationError if ZooKeeper is older than the logs.
+    Sets stray logs aside, and leaves the ISRs of partitions that may have lost records. Returns the
+    topics that it read. Raises StoreError, LogDirectoryError, and RegistrationError if ZooKeeper is
+    older than the logs.
     """
     store, directories = SessionRetryingStore(store), logs.directories
     topics = await read_topic_nodes(store)
@@ -48,6 +49,7 @@ async def reconcile_logs(
     await leave_isrs(
         store, broker_id, directories.loss, topics, has_elr=not config.has_fixed_protocol
     )
+    return topics
 
 
 async def _set_aside_strays(

@@ -89,7 +89,7 @@ async def leave_isrs(
     store = SessionRetryingStore(store)
     topics = await read_topic_nodes(store) if topics is None else topics
     changes: dict[PartitionWithId, StateChange] = {}
-    for (tp, topic_id), replicas in _replicas_of(topics, broker_id).items():
+    for (tp, topic_id), replicas in replicas_of(topics, broker_id).items():
         loss = loss_of(tp)
         if loss is DataLoss.NONE:
             continue
@@ -111,7 +111,7 @@ async def leave_isrs(
     return left
 
 
-def _replicas_of(
+def replicas_of(
     topics: Mapping[str, TopicNode | None], broker_id: int
 ) -> dict[PartitionWithId, int]:
     """Return the broker's partitions, each with its number of replicas."""

@@ -160,6 +160,19 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         is_advice=True,
         from_console=True,
     ),
+    Kind.RECORDS_LOST: Meaning(
+        tr("Records may have been lost"),
+        tr(
+            "The broker's log lists all these partitions. Their groups can skip new records: stop "
+            "each group that is past the named offset, and run kavka groups reset-offsets GROUP -t "
+            "TOPIC:PARTITION --to-offset OFFSET --execute. If no offset is named, rewind with "
+            "--to-datetime. Transactions of that time may be incomplete: check their results, and "
+            "run kavka transactions find-hanging. Restart failed producers, and send the missing "
+            "records again."
+        ),
+        minutes=1,
+        is_advice=True,
+    ),
 }
 
 
