@@ -31,7 +31,6 @@ from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.bulk_flush import flush_all
 from kavka.storage.log.damage import DAMAGE_FILE, damage_in, report_damage, save_damage
 from kavka.storage.log.log import Log
-from kavka.storage.log.replay import rebuild_producers
 from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.topic_id import (
@@ -214,7 +213,7 @@ class _Load:
                 # that has leader epochs had snapshots too and lost them in a power loss, so it is
                 # replayed.
                 producers.write_empty_snapshot(end)
-        if rebuild_producers(producers, self.segments, start, end, self._clock, savepoint):
+        if self.recovery.rebuild_producers(self.segments, start, end, savepoint):
             producers.take_snapshot()
         elif self._is_clean:
             producers.remove_expired(expiry_time_ms(self._clock))

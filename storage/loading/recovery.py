@@ -285,6 +285,14 @@ class LogRecovery:
             self.producers.end_offset = offset
         elif self.producers.end_offset != offset or not offset:
             start = segments.first.base_offset
-            rebuild_producers(
-                self.producers, segments, min(start, offset), offset, self._clock, savepoint
-            )
+            self.rebuild_producers(segments, min(start, offset), offset, savepoint)
+
+    def rebuild_producers(
+        self, segments: Segments, start: int, end: int, savepoint: Savepoint | None
+    ) -> bool:
+        """Rebuild the producer state as of ``end``; return whether that took a replay."""
+        evidence = self.witnesses.evidence
+        purged_to = MAX_OFFSET if evidence.may_be_compacted else evidence.cleaned_to
+        return rebuild_producers(
+            self.producers, segments, start, end, self._clock, savepoint, purged_to=purged_to
+        )

@@ -112,6 +112,42 @@ def _verified(segment: Segment, offset: int, end_offset: int) -> Iterator[BatchP
         yield batch
 
 
+def _may_have_records(segments: Segments, producer_id: int, first: int, end: int) -> bool:
+    """Return whether ``[first, end)`` has a producer's records, or damage that may hide them."""
+    for segment in segments.reaching(first):
+        if segment.base_offset >= end:
+            break
+        try:
+            for batch in _verified(segment, first, end):
+                header = batch.header
+                if header is None or header.producer_id != producer_id:
+                    continue
+                if header.records_count and batch.base_offset < end:
+                    return True
+        except KafkaError:
+            return True
+        if any(first <= each.last_offset and each.base_offset < end for each in segment.damage):
+            return True
+    return False
+
+
+def forget_compacted_transactions(
+    producers: ProducerState, segments: Segments, purged_to: int, clock: Clock
+) -> None:
+    """End a restored state's open transactions whose markers compaction may have removed since.
+
+    Compaction removes a marker only below ``purged_to``, and only after all records of its
+    transaction. If a transaction has records after the state's offset, the replay opens it again.
+    Raises OSError.
+    """
+    for first_offset, producer_id in [*producers.open_transactions()]:
+        if max(first_offset, segments.first.base_offset) >= purged_to:
+            break
+        if not _may_have_records(segments, producer_id, first_offset, producers.end_offset):
+            producers.forget_transaction(first_offset)
+            producers.remove_expired(expiry_time_ms(clock), [producer_id])
+
+
 def rebuild_producers(
     producers: ProducerStateManager,
     segments: Segments,
@@ -119,11 +155,14 @@ def rebuild_producers(
     end_offset: int,
     clock: Clock,
     savepoint: Savepoint | None = None,
+    *,
+    purged_to: int = 0,
 ) -> bool:
     """Rebuild the producer state as of ``end_offset``, from a snapshot and the log.
 
     Loads ``savepoint`` or a newer snapshot, and replays the batches after it. Returns whether any
-    part of the log had to be replayed. Does not change transaction indexes. Raises OSError.
+    part of the log had to be replayed. Does not change transaction indexes. Below ``purged_to``,
+    compaction may have removed markers. Raises OSError.
     """
 
     def skip(segment: Segment, first: int, end: int) -> None:
@@ -133,6 +172,7 @@ def rebuild_producers(
 
     saved = None if savepoint is None else (savepoint.offset, savepoint.producers)
     start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock), saved)
+    forget_compacted_transactions(producers, segments, purged_to, clock)
     if start < end_offset:
         for segment in segments.reaching(start):
             if segment.base_offset >= end_offset:

@@ -16,7 +16,12 @@ from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import end_of_batches
-from kavka.storage.log.replay import is_suspect, rebuild_producers, replay_batch
+from kavka.storage.log.replay import (
+    forget_compacted_transactions,
+    is_suspect,
+    rebuild_producers,
+    replay_batch,
+)
 from kavka.storage.log.walk import walk
 from kavka.storage.producers.entry import ProducerEntry
 from kavka.storage.producers.snapshots import CorruptSnapshot, snapshot_entries
@@ -66,6 +71,9 @@ def _replay_to(log: Log, state: ProducerState, offset: int) -> SlicedWork[None]:
     start = state.end_offset
     if start < log.log_start_offset:
         return
+    with log.health.during("read"):
+        purged_to = log.bounds.value.complete_from
+        forget_compacted_transactions(state, log.segments, purged_to, log.clock)
     for segment, batches in walk(log, start, offset, step_bytes=_BYTES_PER_STEP):
         reader = None
         with log.health.during("read"):
@@ -133,7 +141,13 @@ def truncate(log: Log, offset: int) -> bool:
         log.savepoints.truncate_to(offset)  # which damage may have lowered
         start = log.savepoints.find(log.segments, offset)
         rebuild_producers(
-            log.producers, log.segments, log.log_start_offset, offset, log.clock, start
+            log.producers,
+            log.segments,
+            log.log_start_offset,
+            offset,
+            log.clock,
+            start,
+            purged_to=log.bounds.value.complete_from,
         )
         log.savepoints.estimate_backlog(log.segments.last, offset)
         _notify_owner(log, deletions)

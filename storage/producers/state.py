@@ -464,6 +464,13 @@ class ProducerState:
             del ids[-_EXPIRED_PER_STEP:]
             yield
 
+    def forget_transaction(self, first_offset: int) -> None:
+        """End the open transaction that began at ``first_offset``, without a marker."""
+        entry = self._entries.activate(self._ongoing.pop(first_offset))
+        assert entry is not None
+        entry.txn_first_offset = NO_OFFSET
+        self._find_first_unstable()
+
     def on_log_start(self, log_start_offset: int) -> None:
         """Apply a new log start offset. Producers whose records were deleted are kept."""
         while self._unreplicated and self._unreplicated[0][1] < log_start_offset:
