@@ -18,6 +18,7 @@ from tests.support.broker_process import BrokerProcess, free_port, running_broke
 from tests.support.cli import run
 from tests.support.logs import batch, records
 from tests.support.wire import WireClient
+from tests.unit.storage.cleaner_support import keyed_batch
 
 SETTINGS = {
     "cluster.id": "c3RvcmFnZS1yZXByby0wMQ",
@@ -213,3 +214,48 @@ def test_a_recovery_keeps_encryption_or_says_that_it_cannot_know(data, tmp_path)
     report = recover(data, *option).stdout
     assert "secret: partitions 1, replication factor 1.\n  It was encrypted" in report
     assert "whether they were encrypted: empty." in report
+
+
+def configure(broker, topic, *options):
+    done = run(
+        "configs", "alter", "--topic", topic, *options, "--bootstrap-server", broker.bootstrap
+    )
+    assert done.returncode == 0, done.stderr
+
+
+def write_two_versions(broker, client, topic):
+    """Give a key two old values, in segments that the log cleaner may compact."""
+    configure(broker, topic, "--add-config", "segment.ms=1")
+    for second, pair in enumerate([(b"key", b"1"), (b"key", b"2"), (b"other", b"3")], 1):
+        client.produce(topic, bytes(keyed_batch(pair, timestamp=second * 1000)[1]))
+
+
+def test_a_recovery_infers_compaction_and_pauses_it(data):
+    settings = SETTINGS | {"log.cleaner.enable": "false"}
+    with running_broker(data, settings) as broker, WireClient(broker.port) as client:
+        client.create_topics("state", cleanup_policy="compact", partitions=2)
+        write_two_versions(broker, client, "state")
+    (data / "metadata.db").unlink()
+    (advice,) = [line for line in recover(data).stdout.splitlines() if "inferred" in line]
+    settings = SETTINGS | {"log.cleaner.backoff.ms": "20"}
+    with running_broker(data, settings) as broker, WireClient(broker.port) as client:
+        configure(broker, "state", "--delete-config", "retention.ms,retention.bytes")
+        await_retention_check(client)
+        client.create_topics("cleaned", cleanup_policy="compact")
+        write_two_versions(broker, client, "cleaned")
+        wait_for("the log cleaner", lambda: b"1" not in values(client, "cleaned"))
+        assert values(client, "state")[0] == b"1"
+        configure(broker, *advice.partition("kavka configs alter --topic ")[2].split())
+        wait_for("compaction", lambda: values(client, "state")[0] == b"2")
+
+
+def test_a_stored_policy_outranks_the_traces_of_compaction(data):
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        for policy in ("compact", "delete"):
+            configure(broker, "t", "--add-config", f"cleanup.policy={policy}")
+    assert "inferred" not in recover(data).stdout
+    with running_broker(data, SETTINGS) as broker, WireClient(broker.port) as client:
+        client.produce("t", bytes(batch("without a key")[1]))
+        assert values(client, "t") == [b"old", b"without a key"]
+    (data / "metadata.db").unlink()
+    assert "inferred" in recover(data).stdout

@@ -42,6 +42,7 @@ class TopicPlan(NamedTuple):
     topic_id: bytes
     partitions: Sequence[PartitionPlan]
     is_stored: bool
+    was_compacted: bool  # at some time, as one of its logs shows
 
 
 class Plan(NamedTuple):
@@ -111,7 +112,11 @@ def _plan_topic(
     of_earlier_topics = [copy for copy in copies if not is_current(copy)]
     assigned = stored.node.partitions if stored else {}
     partitions, losers = _plan_partitions(current, assigned, cluster)
-    return TopicPlan(topic_id, partitions, is_stored=stored is not None), of_earlier_topics + losers
+    was_compacted = any(copy.was_compacted for copy in current)
+    plan = TopicPlan(
+        topic_id, partitions, is_stored=stored is not None, was_compacted=was_compacted
+    )
+    return plan, of_earlier_topics + losers
 
 
 def _plan_partitions(

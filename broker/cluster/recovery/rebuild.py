@@ -255,7 +255,7 @@ class Recovery:
         compacts = self._compacts_by_default(broker_configs)
         for name, topic in plan.topics.items():
             before = kept.get(name, {})
-            configs = self._safe_configs(name, before, compacts)
+            configs = self._safe_configs(name, topic, before, compacts)
             if name in safeguards.encrypted_topics:
                 configs["encryption.enable"] = "true"
             for line in self._describe(name, topic, before, configs):
@@ -351,12 +351,16 @@ class Recovery:
             nodes.append((znodes.state_path(name, index), znodes.encode_state(state)))
         await write_nodes(self._store, nodes)
 
-    def _safe_configs(self, name: str, before: Mapping[str, str], compacts: bool) -> dict[str, str]:
+    def _safe_configs(
+        self, name: str, topic: TopicPlan, before: Mapping[str, str], compacts: bool
+    ) -> dict[str, str]:
         """Return the topic's configs, changed so that the brokers delete none of its records."""
         if name in INTERNAL_TOPICS:
             return {**internal_topics.layout(name, self._config).configs, **before}
         if name == SCHEMAS_TOPIC:
             return {**SCHEMAS_CONFIGS, **before, **_KEEP_RECORDS}
+        if _infers_compaction(name, topic, before):
+            return {**before, "cleanup.policy": "compact", **_KEEP_RECORDS, **_KEEP_VERSIONS}
         if "cleanup.policy" in before:
             compacts = "compact" in before["cleanup.policy"]
         return {**before, **_KEEP_RECORDS, **(_KEEP_VERSIONS if compacts else {})}
@@ -372,6 +376,13 @@ class Recovery:
             yield f"  The backup had {', '.join(replaced)}."
         if configs.get("encryption.enable") != before.get("encryption.enable"):
             yield "  It was encrypted, so it has encryption.enable=true."
+        if _infers_compaction(name, topic, before):
+            yield (
+                "  It has cleanup.policy=compact, inferred from its files, with compaction paused. "
+                "If its last policy was another, set that before producers return, because compact "
+                "rejects records without a key. Otherwise resume compaction with: kavka configs "
+                f"alter --topic {name} --delete-config {','.join(_KEEP_VERSIONS)}"
+            )
         for index, each in enumerate(topic.partitions):
             if each.end is None and self._brokers.isdisjoint(each.isr):
                 yield f"  Partition {index} stays offline without broker {_listed(each.isr)}."
@@ -441,6 +452,12 @@ class Recovery:
         await asyncio.gather(*(self._delete_tree(f"{path}/{name}") for name in names))
         with suppress(NoNode):
             await self._store.delete(path)
+
+
+def _infers_compaction(name: str, topic: TopicPlan, stored: Mapping[str, str]) -> bool:
+    """Return whether only the logs say that a topic is compacted. It may no longer be."""
+    has_fixed_policy = name in INTERNAL_TOPICS or name == SCHEMAS_TOPIC
+    return topic.was_compacted and not has_fixed_policy and "cleanup.policy" not in stored
 
 
 def _listed(numbers: Collection[int]) -> str:

@@ -4,6 +4,7 @@ import json
 import os
 import zlib
 from collections.abc import Callable
+from itertools import starmap
 from random import Random
 from typing import Final, NamedTuple, Protocol
 
@@ -19,6 +20,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.log import Log
 from kavka.storage.log.topic_id import PARTITION_METADATA
 from kavka.storage.manager import LogManager
@@ -51,6 +53,7 @@ class Copy(NamedTuple):
     high_watermark: int
     latest_epoch: int  # may have no records
     epochs: tuple[Epoch, ...]
+    was_compacted: bool = False  # at some time; surveys up to 0.10.0 do not say
 
 
 class Survey(NamedTuple):
@@ -77,7 +80,7 @@ class Survey(NamedTuple):
             survey = cls(*json.loads(zlib.decompress(data)))
             copies = tuple(
                 copy._replace(epochs=tuple(map(Epoch._make, copy.epochs)))
-                for copy in map(Copy._make, survey.copies)
+                for copy in starmap(Copy, survey.copies)
             )
             saved = msgspec.convert(survey.saved, SavedRules | None)
         except (zlib.error, TypeError, msgspec.ValidationError) as error:
@@ -178,6 +181,7 @@ def _describe(log: Log, broker_id: int, fs: FileSystem) -> Copy:
             Epoch(epoch, start, _timestamp_at(log, start))
             for epoch, start in entries[-_EPOCHS_MAX:]
         ),
+        was_compacted=fs.exists(os.path.join(log.directory, BOUNDS_FILE)),
     )
 
 
