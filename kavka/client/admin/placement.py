@@ -69,12 +69,16 @@ class ReplicaPlacer:
     def find_crowded(self, replicas: Sequence[int]) -> int | None:
         """Return a replica that could move to a less used rack or machine, or None.
 
-        Unless brokers share machines, an existing spread is taken to be intended.
+        A broker without a rack may be in any of them, so it can relieve only a shared machine.
         """
-        for broker in reversed(replicas) if self._shares_machines else ():
+        free = [
+            each
+            for each, rack in self._racks.items()
+            if each not in replicas and (rack is not None or self._shares_machines)
+        ]
+        for broker in reversed(replicas):
             others = [each for each in replicas if each != broker]
             now = self._crowding(others, broker)
-            free = (each for each in self._racks if each not in replicas)
             if any(now) and any(self._crowding(others, each) < now for each in free):
                 return broker
         return None

@@ -1,4 +1,4 @@
-"""The advice of ``kavka doctor`` and the console on replicas that share a machine.
+"""The advice of ``kavka doctor`` and the console on replicas that share a rack or machine.
 
 It is no health condition, so it changes no exit code, health state or alarm.
 """

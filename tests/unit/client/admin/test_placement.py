@@ -104,9 +104,19 @@ def test_new_brokers_on_the_same_machines_get_equal_shares() -> None:
         ("aabcd", "xxyyy", [0, 1, 2, 3], None),  # the free machine is in the fuller rack
         ("aabc", [None, None, "x", "x"], [0, 2, 3], None),  # a has no rack, but is in only one
         ("aabc", [None, None, "x", "x"], [0, 1, 2], 1),
-        ("aaaa", "xxyy", [0, 1], None),
-        ("abcd", "xxyy", [0, 1], None),
+        ("aaaa", "xxyy", [0, 1], 1),
+        ("abcd", "xxyy", [0, 1], 1),
+        ("abcd", "xxyy", [0, 1, 2], None),
+        ("abc", ["x", "x", None], [0, 1], None),  # c may be in the same rack
     ],
 )
 def test_which_replica_is_crowded(machines, racks, replicas, crowded) -> None:
     assert placer_for(machines, racks).find_crowded(replicas) == crowded
+
+
+def test_every_partition_spreads_into_added_racks() -> None:
+    racks = "xxxyz"
+    old = {index: [(index + each) % 3 for each in range(3)] for index in range(12)}
+    placed = placer_for("abcde", racks).place(old)
+    assert all(len({racks[each] for each in chosen}) == 3 for chosen in placed.values())
+    assert placer_for("abcde", racks).place(placed) == placed
