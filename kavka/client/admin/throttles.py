@@ -1,7 +1,7 @@
 """The settings that throttle moves (KIP-73): a rate on each broker, and replicas on each topic."""
 
 import asyncio
-from collections.abc import Awaitable, Iterable, Mapping
+from collections.abc import Awaitable, Collection, Iterable, Mapping
 from typing import Final
 
 from kavka.client.admin.configs import (
@@ -22,7 +22,7 @@ REPLICAS: Final = (
     "follower.replication.throttled.replicas",
 )
 
-Moves = Mapping[TopicPartition, tuple[Iterable[int], Iterable[int]]]
+Moves = Mapping[TopicPartition, tuple[Collection[int], Collection[int]]]
 """Source and destination brokers of each partition."""
 
 
@@ -45,6 +45,8 @@ async def throttle_replicas(cluster: ClusterClient, moves: Moves) -> None:
     topics: dict[str, tuple[set[str], set[str]]] = {}
     for tp, (sources, targets) in moves.items():
         leaders, followers = topics.setdefault(tp.topic, (set(), set()))
+        if not targets:  # nothing is copied, but its followers' traffic would use up the rate
+            continue
         leaders.update(f"{tp.partition}:{broker}" for broker in sources)
         followers.update(f"{tp.partition}:{broker}" for broker in targets)
     changes = {
