@@ -7,12 +7,15 @@ import msgspec
 
 from kavka.client.admin.landing import Landing
 from kavka.client.admin.log_dirs import TopicPartitionReplica
-from kavka.client.admin.reassignment import (
-    cancel_reassignment,
-    progress,
-    release_throttles,
+from kavka.client.admin.reassignment import progress, release_throttles
+from kavka.client.admin.waves import (
+    MoveOptions,
+    begin_wave,
+    next_wave,
+    still_existing,
+    try_cancel,
+    unfinished,
 )
-from kavka.client.admin.waves import MoveOptions, begin_wave, next_wave, still_existing, unfinished
 from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.config.limits import MANAGEMENT_DATA_BYTES_MAX
 from kavka.management.tasks.job import TaskFailure
@@ -23,7 +26,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from kavka.client.admin.reassignment import Plan, Progress
     from kavka.management.tasks.job import Job, Task
@@ -125,7 +128,7 @@ class _ReassignmentTask:
             del schedule["waves"], schedule["directories"]  # the next wave is planned afresh
         await job.save(checkpoint | schedule)
         if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave.plan):
-            await cancel_reassignment(job.cluster, withdrawn_meanwhile)
+            await _cancel(job, withdrawn_meanwhile)
 
     async def _finish_waves(self, job: "Job") -> "list[Progress]":
         """Run the remaining waves, and return the final progress.
@@ -158,11 +161,12 @@ class _ReassignmentTask:
     async def undo(self, job: "Job") -> None:
         plan = _moves(job).plan
         moving = [e for e in await progress(job.cluster, plan) if e.moving]
-        if moving:
-            tps = [TopicPartition(each.topic, each.partition) for each in moving]
-            await cancel_reassignment(job.cluster, tps)
-        await self._follow(job, plan)
+        tps = [TopicPartition(each.topic, each.partition) for each in moving]
+        refusal = await _cancel(job, tps) if tps else None
+        await self._follow(job, plan)  # a move that continues still needs its throttle
         await _remove_throttles(job)
+        if refusal is not None:
+            raise TaskFailure(refusal)
 
     async def _follow(
         self, job: "Job", plan: "Plan", landing: Landing | None = None
@@ -248,6 +252,14 @@ def _landing(job: "Job") -> Landing:
         if tp in started
     }
     return Landing(job.cluster, directories, _warn)
+
+
+async def _cancel(job: "Job", tps: "Iterable[TopicPartition]") -> str | None:
+    """Cancel moves. Log and return the controller's refusal, if there is one."""
+    refusal = await try_cancel(job.cluster, tps)
+    if refusal is not None:
+        _warn(refusal)
+    return refusal
 
 
 def _warn(text: str) -> None:

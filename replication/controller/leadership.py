@@ -216,7 +216,8 @@ class LeaderElector:
         """Take ``replicas``, which are about to be deleted, out of their ISRs and ELRs.
 
         If one of them is the leader, the partition is left without a leader. A partition's outcome
-        is an error if none of its remaining replicas has every acknowledged record.
+        is an error if it would lose a complete replica while no other is running and in sync. A
+        replica that is down proves nothing, because it may have lost its disk.
         """
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
@@ -230,8 +231,7 @@ class LeaderElector:
                 # A new epoch fences them, even if this controller dies before it can stop them.
                 return ElectionResult(partition.leader, partition.isr)
             isr = tuple(replica for replica in partition.isr if replica not in dropped)
-            isr = isr or tuple(replica for replica in partition.eligible if replica not in dropped)
-            if not isr:
+            if set(isr).isdisjoint(self._cluster.usable(tp)):
                 raise KafkaError(
                     ErrorCode.INVALID_REPLICA_ASSIGNMENT,
                     f"Unable to revert partition assignment for {tp.topic}:{tp.partition} "

@@ -19,6 +19,7 @@ from kavka.wire_client import BrokerUnavailable
 _POLL_SECONDS: Final = 0.5
 _SHORTAGE_RETRIES: Final = 10
 _OUTAGE_RETRIES: Final = 600  # five minutes, for a broker to restart
+_NOT_MOVING: Final = (ErrorCode.NO_REASSIGNMENT_IN_PROGRESS, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 
 
 class MoveOptions(NamedTuple):
@@ -177,6 +178,7 @@ async def move_in_waves(
     """Reassign partitions, and wait until their replicas are in sync. Raises KafkaError.
 
     On an error or a cancellation, the unfinished partitions return to their previous replicas.
+    The observer is warned of those that cannot.
     """
     wave = await next_wave(cluster, plan, FIRST_WAVE, options)
     brokers = sorted(await cluster.brokers())
@@ -221,7 +223,7 @@ async def _clean_up(
 ) -> None:
     """Cancel the ``running`` moves, and only then remove their throttles."""
     try:
-        if running and not await _cancel(cluster, running):
+        if running and not await _cancel(cluster, running, observer):
             observer.warn("Failed to cancel the moves. See kavka reassign --list")
         elif throttled is not None:
             throttled = await reassignment.release_throttles(cluster, *throttled)
@@ -230,16 +232,36 @@ async def _clean_up(
             observer.left_throttled(throttled)
 
 
-async def _cancel(cluster: ClusterClient, plan: Plan) -> bool:
+async def _cancel(cluster: ClusterClient, plan: Plan, observer: Observer) -> bool:
     """Cancel moves, and return whether the controller has decided on them."""
     try:
         # Also those that are not listed: a request that timed out may be waiting to start them.
-        await reassignment.cancel_reassignment(cluster, plan)
+        refusal = await try_cancel(cluster, plan)
     except KafkaError as error:
         return error.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED  # as was their start
     except BrokerUnavailable:
         return False
+    if refusal is not None:
+        observer.warn(refusal)
     return True
+
+
+async def try_cancel(cluster: ClusterClient, tps: Iterable[TopicPartition]) -> str | None:
+    """Cancel moves, and explain why some continue, if any do. Raises KafkaError."""
+    refused = {
+        tp: error
+        for tp, error in (await reassignment.cancel_reassignment(cluster, tps)).items()
+        if error is not None and error.code not in _NOT_MOVING
+    }
+    if not refused:
+        return None
+    first = min(refused)
+    return tr(
+        "Moves that could not be cancelled: %(count)s, such as %(partition)s. %(reason)s",
+        count=len(refused),
+        partition=first,
+        reason=refused[first],
+    )
 
 
 def raise_first(results: Iterable[KafkaError | None]) -> None:
