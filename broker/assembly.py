@@ -404,7 +404,10 @@ class Assembly:
 
     def _membership(self, broker: Broker, fence: FencingChannel, peers: "Peers") -> "Membership":
         from kavka.broker.cluster.membership import Membership
+        from kavka.broker.requests.admin_fence import AdminFence
 
+        admin_fence = AdminFence(broker.node_id, broker.store, self.clock)
+        broker.dispatcher.admin_fence = admin_fence
         membership = Membership(
             config=self.config,
             clock=self.clock,
@@ -417,6 +420,7 @@ class Assembly:
             peers=peers,
             replicas=broker.replicas,
             registered=broker.listeners.registration,
+            on_registered=admin_fence.note_registration,
             override_store=broker.override_store,
         )
         self._teardown.callback(membership.close)

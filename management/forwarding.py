@@ -22,7 +22,7 @@ from kavka.management.startup import CLIENT_ID, REQUEST_SECONDS, LocalBroker
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.headers import encode_request, parse_response_header
-from kavka.protocol.keys import PRIVATE
+from kavka.protocol.keys import ADMIN_WRITES, PRIVATE
 from kavka.protocol.messages.k01_fetch import FetchRequest
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -198,11 +198,11 @@ class BrokerPool:
             await client.send(ApiVersionsRequest(), ApiVersionsResponse, _VERSIONS_VERSION)
 
     @asynccontextmanager
-    async def connection(self, broker: int) -> AsyncIterator[BrokerClient]:
-        """Borrow a connection for one request. Raises BrokerUnavailable."""
+    async def connection(self, broker: int, *, fresh: bool = False) -> AsyncIterator[BrokerClient]:
+        """Borrow a connection for one request, a new one if ``fresh``. Raises BrokerUnavailable."""
         async with self._slots.setdefault(broker, asyncio.Semaphore(_IN_FLIGHT_MAX)):
             idle = self._idle.setdefault(broker, [])
-            client = idle.pop() if idle else None
+            client = idle.pop() if idle and not fresh else None
             if client is None or client.closed:
                 client = await self.connect(broker)
             try:
@@ -387,7 +387,8 @@ class ForwardingConnection:
             request_principal=self._principal,
             client_host_address=self._host,
         )
-        async with self._brokers.connection(self._broker) as client:
+        # A broker that has registered again accepts no admin write on an older connection.
+        async with self._brokers.connection(self._broker, fresh=key in ADMIN_WRITES) as client:
             response = await client.send(envelope, EnvelopeResponse, _ENVELOPE_VERSION, timeout)
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(

@@ -129,6 +129,17 @@ CONSOLE_CLIENT_ID: Final = "kavka-console"
 
 APPEND_COPY: Final = 30_014
 
+ADMIN_WRITES: Final = frozenset(
+    (
+        *(19, 20, 21, 37),  # topics and their records
+        *(34, 43, 45, 64),  # replicas, leaders and brokers
+        *(33, 44, 49),  # configs and quotas
+        *(30, 31, 38, 39, 40, 51),  # ACLs, delegation tokens and users
+        *(42, 47, 91, 92),  # groups and their offsets
+    )
+)
+"""The keys of the APIs with which an administrator changes a cluster."""
+
 PRIVATE: Final[Mapping[int, Api]] = {
     api.key: api
     for api in (

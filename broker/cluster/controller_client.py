@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.requests.request import Disconnect
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse
-from kavka.replication.controller.operations import STORE_TIMEOUT_S
+from kavka.replication.controller.operations import STORE_TIMEOUT_S, check_precondition
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 CONNECTIONS_MAX: Final = 32
 
-_CONNECT_SECONDS: Final = 5.0  # includes the wait for a controller, and for a free connection
+_CONNECT_SECONDS: Final = 5.0  # includes the waits for ZooKeeper, a controller and a connection
 _POLL_SECONDS: Final = 0.2
 
 
@@ -43,6 +43,7 @@ class ControllerClient:
         async with AsyncExitStack() as held:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS):
+                    await check_precondition()
                     await held.enter_async_context(self._free_connections)
                     client = await self._connect(metadata)
             except TimeoutError:

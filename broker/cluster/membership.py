@@ -70,9 +70,13 @@ class Membership:
         peers: "Peers",
         replicas: "ReplicaManager",
         registered: "Callable[[], Registration]",
+        on_registered: Callable[[int], None],
         override_store: "OverrideStore",
     ) -> None:
-        """Prepare to join. ``registered`` returns the broker's current registration data."""
+        """Prepare to join. ``registered`` returns the broker's current registration data.
+
+        ``on_registered`` receives the broker epoch of each registration.
+        """
         self._config = config
         self._clock = clock
         self._loop = loop
@@ -83,6 +87,7 @@ class Membership:
         self._fence = fence
         fence.hold()
         self._registered = registered
+        self._on_registered = on_registered
         self._override_store = override_store
         self._controlled_shutdown = ControlledShutdown(
             config, node_id, store, metadata, replicas, controller, peers, fence
@@ -200,6 +205,7 @@ class Membership:
         self._fence.broker_epoch = await registration.register(
             self._store, self._node_id, self._registered(), self._clock.wall_ms()
         )
+        self._on_registered(self._fence.broker_epoch)
         if self._fast_failover:
             self._liveness.start(self._fence.broker_epoch)
 

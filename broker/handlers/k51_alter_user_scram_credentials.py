@@ -9,7 +9,7 @@ from kavka.audit.log import audit_each
 from kavka.broker.handlers.forwarding import served_by_controller
 from kavka.broker.security import user_admin
 from kavka.broker.security.authorization import Operation, require_cluster
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k51_alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
@@ -26,7 +26,13 @@ async def handle(
     broker: "Broker", request: "Request", body: AlterUserScramCredentialsRequest
 ) -> AlterUserScramCredentialsResponse:
     require_cluster(broker, request, Operation.ALTER)
-    results = await user_admin.alter(broker.override_store, _changes(body))
+    epoch = broker.controller.epoch
+
+    def require_controller() -> None:
+        if broker.controller.epoch != epoch:  # its successor may have deleted the user since
+            raise KafkaError(ErrorCode.NOT_CONTROLLER)
+
+    results = await user_admin.alter(broker.override_store, _changes(body), require_controller)
     audit_each(
         request,
         "AlterUserScramCredentials",

@@ -8,7 +8,7 @@ offers exactly what it supports.
 import asyncio
 import re
 from collections.abc import Callable, Coroutine
-from functools import cache
+from functools import cache, partial
 from importlib import import_module
 from inspect import iscoroutinefunction, isgeneratorfunction
 from struct import Struct
@@ -40,6 +40,7 @@ if TYPE_CHECKING:
 
     from kavka.broker.network.connection import Connection
     from kavka.broker.network.writer import EncodedResponse
+    from kavka.broker.requests.admin_fence import AdminFence
     from kavka.broker.requests.request import Response
     from kavka.broker.statistics.counters import ApiCounter
     from kavka.config.broker import BrokerConfig
@@ -361,6 +362,7 @@ class Dispatcher:
     def __init__(
         self, broker: RequestServices, compatibility: str = "latest", topic_ids: bool = True
     ) -> None:
+        self.admin_fence: AdminFence | None = None  # None on a standalone broker
         self._broker = broker
         self._now = broker.clock.monotonic
         self._starting: asyncio.Event | None = None  # set when held requests may be served
@@ -534,6 +536,13 @@ class Dispatcher:
             return route.handle_raw(self._broker, request)
         request.message = body = codec.decode(route.request_class, request.body, request.version)
         assert route.handle is not None
+        if self.admin_fence is not None and route.key in keys.ADMIN_WRITES:
+            connected_at = request.connection.since
+            self.admin_fence.check_age(connected_at)
+            if route.is_coroutine:  # the others do not use the metadata store
+                handle = partial(route.handle, self._broker, request, body)
+                guarded = self.admin_fence.guard(connected_at, handle)
+                return respond_in_task(self._broker, self._encode_later(request, guarded))
         result = route.handle(self._broker, request, body)
         if route.is_generator:
             finished = time_slicing.run_slice(result, self._now)

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     import asyncio
 
     from kavka.broker.network.connection import Connection, Service
-    from kavka.broker.network.response_budget import ResponseBudget
     from kavka.broker.network.writer import EncodedResponse
     from kavka.broker.requests.request import Part
     from kavka.protocol.messages.k58_envelope import AdminClientData
@@ -33,7 +32,7 @@ class ForwardedConnection:
 
     __slots__ = ("__weakref__", "_service", "address", "by_token", "client_id", "client_id_bytes",
                  "client_software", "fast_path", "lane", "listener", "muted_for", "principal",
-                 "response_budget", "trusted_records")  # fmt: skip
+                 "response_budget", "since", "trusted_records")  # fmt: skip
 
     closed = False
     encrypted = True  # protecting the request is up to the envelope's connection
@@ -48,15 +47,19 @@ class ForwardedConnection:
         by_token: bool,
         host: str,
         listener: str,
-        response_budget: "ResponseBudget[Connection]",
+        carrier: "Connection",
     ) -> None:
-        """Create the stand-in. ``listener`` selects the addresses advertised to the client."""
+        """Create the stand-in for an envelope that has arrived on ``carrier``.
+
+        ``listener`` selects the addresses advertised to the client.
+        """
         self._service = service
         self.principal = principal
         self.by_token = by_token
         self.address = (host, 0)
         self.listener = listener
-        self.response_budget = response_budget
+        self.response_budget = carrier.response_budget
+        self.since = carrier.since
         self.client_id = ""
         self.client_id_bytes = b""
         self.client_software = ""
@@ -138,11 +141,9 @@ class AdminClientConnection(ForwardedConnection):
         service: "Service",
         client: "AdminClientData",
         listener: str,
-        response_budget: "ResponseBudget[Connection]",
+        carrier: "Connection",
     ) -> None:
-        super().__init__(
-            service, client.principal, client.by_token, client.host, listener, response_budget
-        )
+        super().__init__(service, client.principal, client.by_token, client.host, listener, carrier)
         self.broker_id = client.broker_id
         self.endpoint = Endpoint(client.listener, client.security_protocol, "", 0)
 

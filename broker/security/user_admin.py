@@ -5,7 +5,7 @@ Each user gets one result. If one of a user's changes is invalid, none of them i
 
 import hmac
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -127,9 +127,14 @@ def _described(overrides: Mapping[str, str]) -> Credentials:
 
 
 async def alter(
-    store: "OverrideStore", changes: Iterable[CredentialChange]
+    store: "OverrideStore",
+    changes: Iterable[CredentialChange],
+    before_write: Callable[[], None] = lambda: None,
 ) -> dict[str, KafkaError | None]:
-    """Apply the changes and return each user's error, or None on success."""
+    """Apply the changes and return each user's error, or None on success.
+
+    ``before_write`` is called between reading and writing a user, and may raise KafkaError.
+    """
     by_user: dict[str, list[CredentialChange]] = {}
     for change in changes:
         by_user.setdefault(change.user, []).append(change)
@@ -137,7 +142,7 @@ async def alter(
     async def attempt(user: str) -> KafkaError | None:
         try:
             async with store_timeout():
-                await _alter_one(store, user, by_user[user])
+                await _alter_one(store, user, by_user[user], before_write)
         except KafkaError as error:
             return error
         except StoreError as error:
@@ -149,7 +154,10 @@ async def alter(
 
 
 async def _alter_one(
-    store: "OverrideStore", user: str, changes: Sequence[CredentialChange]
+    store: "OverrideStore",
+    user: str,
+    changes: Sequence[CredentialChange],
+    before_write: Callable[[], None],
 ) -> None:
     for change in changes:
         _check(change)
@@ -160,6 +168,7 @@ async def _alter_one(
         )
 
     def apply(overrides: dict[str, str]) -> None:
+        before_write()
         for change in changes:
             mechanism = _BY_CODE[change.mechanism_code]
             if change.upsertion is not None:

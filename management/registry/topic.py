@@ -154,7 +154,8 @@ class TopicStore:
         if isinstance(topic, Topic) and topic.partitions:
             return topic
         new = NewTopic(TOPIC, 1, self._replication_factor, TOPIC_CONFIGS)
-        error = (await create_topics(self._reader, [new]))[TOPIC]
+        # A lost response may be retried, because an existing topic is as good as a new one.
+        error = (await self._reader.with_retries(lambda: create_topics(self._reader, [new])))[TOPIC]
         if error is not None and error.code is not ErrorCode.TOPIC_ALREADY_EXISTS:
             raise error
         return await self._reader.with_retries(describe_created)

@@ -613,13 +613,15 @@ class Controller:
         )
 
 
-async def _from_store(operation: Awaitable[T], timeout_ms: int = 0) -> T:
+async def _from_store(operation: Coroutine[Any, Any, T], timeout_ms: int = 0) -> T:
     """Await a store operation. Raises KafkaError if the store fails or is unreachable."""
     try:
         async with store_timeout(timeout_ms):
             return await operation
     except StoreError as error:
         raise store_failure(error) from None
+    finally:
+        operation.close()  # it has not begun if the request's precondition has failed
 
 
 async def _write_outcomes(

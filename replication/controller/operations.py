@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from contextvars import ContextVar
 from enum import IntEnum
 from typing import Final, NamedTuple, TypeAlias
 
@@ -13,6 +14,17 @@ from kavka.replication.store.base import StoreError, TooLarge
 
 STORE_TIMEOUT_S: Final = 20.0  # for requests that have no timeout of their own
 
+precondition: Final[ContextVar[Callable[[], Awaitable[None]] | None]] = ContextVar(
+    "precondition", default=None
+)
+"""The check that the current request must pass before it is stored or forwarded."""
+
+
+async def check_precondition() -> None:
+    """Wait until the current request may take effect, or raise the reason why it may not."""
+    if (check := precondition.get()) is not None:
+        await check()
+
 
 @contextlib.asynccontextmanager
 async def store_timeout(timeout_ms: int = 0) -> AsyncIterator[None]:
@@ -20,9 +32,11 @@ async def store_timeout(timeout_ms: int = 0) -> AsyncIterator[None]:
 
     Raises KafkaError REQUEST_TIMED_OUT after ``timeout_ms``. If ``timeout_ms`` is not positive, the
     limit is ``STORE_TIMEOUT_S``. Store operations that have not been sent by then are cancelled.
+    The block begins once the request's ``precondition`` holds, which counts towards the limit.
     """
     try:
         async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else STORE_TIMEOUT_S):
+            await check_precondition()
             yield
     except TimeoutError:
         raise KafkaError(

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 import pytest
 
 from kavka.broker.handlers import forwarding
-from kavka.protocol import keys
+from kavka.protocol import headers, keys
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k46_list_partition_reassignments as k46
 from kavka.protocol.messages import k49_alter_client_quotas as k49
-from kavka.protocol.messages.k58_envelope import EnvelopeRequest
+from kavka.protocol.messages.k58_envelope import AdminClientData, EnvelopeRequest
 from kavka.replication.controller import partition_cap
 from kavka.wire_client import BrokerUnavailable
 from tests.simulator.interruptions.operator import Operator
@@ -98,6 +98,22 @@ def test_a_controller_that_skips_the_tagged_client_does_nothing(site, monkeypatc
     monkeypatch.setattr(forwarding, "_envelope", without_tags)
     assert create(site, "orders") is ErrorCode.NOT_CONTROLLER
     assert site.assignment("orders") == []
+
+
+@pytest.mark.parametrize(
+    ("inner", "principal", "code"),
+    [
+        (creation("orders"), "User:alice", ErrorCode.NONE),
+        (creation("orders"), "Broker:itself", ErrorCode.NONE),
+        (creation("orders"), "Group:admins", ErrorCode.PRINCIPAL_DESERIALIZATION_FAILURE),
+        (k49.AlterClientQuotasRequest(entries=[]), "User:alice", ErrorCode.INVALID_REQUEST),
+    ],
+)
+def test_an_envelope_holds_only_what_brokers_forward(site, inner, principal, code):
+    client = AdminClientData(principal=principal, host="10.0.1.1", listener="PLAINTEXT")
+    frame = headers.encode_request(inner.API_KEY, 0, 0, "client", inner)[4:]
+    envelope = EnvelopeRequest(request_data=frame, request_principal=None, admin_client=client)
+    assert site.run(send(site, "C", envelope, 0)).error_code == code
 
 
 def test_acls_are_not_bypassed_through_a_controller_without_them(site):

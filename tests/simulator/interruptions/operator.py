@@ -17,9 +17,11 @@ from kavka.protocol.messages import k43_elect_leaders as k43
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from kavka.protocol.messages import k51_alter_user_scram_credentials as k51
+from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.pacing import Pacer
 from kavka.wire_client import BrokerUnavailable
 from tests.simulator.interruptions.site import DISKS, TOPIC
+from tests.simulator.steps import epoch_of
 
 USER = "u"
 FIRST_RETENTION, RECREATED_RETENTION, CHANGED_RETENTION = (f"{n}000000000000" for n in (7, 8, 9))
@@ -39,6 +41,7 @@ class Operator:
         self.site = site
         self.errors = []  # the API and code of each final error
         self._avoids_controller = avoids_controller
+        self._old_links = []  # to a frozen broker
 
     def _destination(self):
         controller = self.site.controller()
@@ -171,8 +174,49 @@ class Operator:
         if self.site.node(name).is_up:
             self.site.kill(self.site.node(name))
 
+    async def replace_disks(self, name):
+        self.site.node(name).replace_disk()
+
+    async def wait_for_isr(self, replicas):
+        while self.site.isr(TopicPartition(TOPIC, 0)) != set(self.site.ids_of(replicas)):
+            await asyncio.sleep(0.1)
+
+    async def freeze(self, name):
+        """Open two connections to a broker, then pause it until it has lost its registration."""
+        number = self.site.ids[name]
+        self._old_links = [await self.site.network.connect(number, 600) for _ in range(2)]
+        await asyncio.sleep(0.5)
+        self.site.node(name).process.loop.pause()
+        while epoch_of(self.site, number) is not None:
+            await asyncio.sleep(0.1)
+
+    async def thaw(self, name, abandoned):
+        """Resume a frozen broker. The ``abandoned`` action arrives at once, and when it is back."""
+        early, late = (Abandoning(self.site, link) for link in self._old_links)
+        node = self.site.node(name)
+        loop = node.process.loop
+        await abandoned(early)
+        await asyncio.sleep(0.5)
+        loop.resume()
+        while not loop.dead and epoch_of(self.site, node.broker_id) is None:
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(1)
+        await abandoned(late)
+        await asyncio.sleep(1)
+
     async def start(self, name):
         self.site.node(name).start_unless_up()
+
+
+class Abandoning(Operator):
+    """An operator who sends requests over one connection, and never reads the responses."""
+
+    def __init__(self, site, link):
+        super().__init__(site, avoids_controller=False)
+        self._link = link
+
+    async def _send(self, request, version, to=None):
+        self._link.exchange(request, version, lambda body: None, lambda error: None)
 
 
 def _error_codes(response):
