@@ -6,6 +6,9 @@ sent hold their own reference to the file, so eviction never interrupts them.
 
 The kernel can forget the write error of a closed file. A segment that is evicted with unsynced
 writes therefore *pins* its file, which takes no descriptor, until a flush has synced it.
+
+A log has dozens of rolled segments, which are seldom read twice. Once they are synced, only the
+few that were opened last stay open, so that the descriptors follow the number of partitions.
 """
 
 from collections import OrderedDict
@@ -16,6 +19,7 @@ from kavka.runtime import platform
 
 _MIN_OPEN: Final = 64
 _MAX_OPEN: Final = 16_384
+ROLLED_OPEN_MAX: Final = 128
 
 
 class ClosableSegment(Protocol):
@@ -29,6 +33,13 @@ class ClosableSegment(Protocol):
     @property
     def is_open(self) -> bool:
         """Whether the file is open."""
+
+
+class RolledSegment(ClosableSegment, Protocol):
+    """An entry of the cache that was rolled and synced."""
+
+    def drop_file(self) -> bool:
+        """Let go of the file unless the segment is written again; return whether it did."""
 
 
 def descriptor_budget() -> int:
@@ -50,11 +61,12 @@ class OpenFiles:
     register or remove a segment.
     """
 
-    __slots__ = ("_lock", "_ring", "has_evicted", "limit")
+    __slots__ = ("_lock", "_ring", "_rolled", "has_evicted", "limit")
 
     def __init__(self, limit: int | None = None) -> None:
         self.limit = descriptor_budget() if limit is None else limit
         self._ring: OrderedDict[ClosableSegment, None] = OrderedDict()
+        self._rolled: OrderedDict[RolledSegment, None] = OrderedDict()
         self._lock = Lock()
         self.has_evicted = False  # log maintenance then flushes the closed files, and clears this
 
@@ -77,10 +89,20 @@ class OpenFiles:
                     candidate.close_file()
             ring[segment] = None
 
-    def closed(self, segment: ClosableSegment) -> None:
+    def rolled(self, segment: RolledSegment) -> None:
+        """Register an open segment as rolled and synced, and close the oldest of too many."""
+        with self._lock:
+            self._rolled[segment] = None
+            if len(self._rolled) > ROLLED_OPEN_MAX:
+                oldest, _none = self._rolled.popitem(last=False)
+                if oldest.drop_file():
+                    self._ring.pop(oldest, None)
+
+    def closed(self, segment: RolledSegment) -> None:
         """Remove a segment that has been released."""
         with self._lock:
             self._ring.pop(segment, None)
+            self._rolled.pop(segment, None)
 
     def __len__(self) -> int:
         return len(self._ring)

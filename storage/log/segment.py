@@ -159,6 +159,11 @@ class Segment(SegmentReader):
         self.offset_index.release()
         self.time_index.release()
 
+    @property
+    def is_rolled(self) -> bool:
+        """Whether a later segment takes the appends, and this one's files are complete."""
+        return self.next_base is not None and not self.is_active
+
     def close_file(self) -> None:
         """Close an inactive segment's file and free its indexes. Both are reloaded on demand."""
         super().close_file()

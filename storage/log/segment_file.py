@@ -34,6 +34,7 @@ that are still in the window (``Segment.read_recent``), whose pages the appends 
 
 import errno
 import os
+import weakref
 from collections.abc import Sequence
 from typing import Final
 
@@ -81,6 +82,7 @@ class SegmentFile:
     __slots__ = (
         "__weakref__",
         "_appends",
+        "_dropped",
         "_file",
         "_filled",
         "_fs",
@@ -136,6 +138,7 @@ class SegmentFile:
         self.in_use = False  # recently used; OpenFiles clears it
         self._open_files = open_files
         self._file: File | None = None
+        self._dropped: weakref.ref[File] | None = None  # see drop_file
         self._reserved = 0  # blocks are allocated up to this position
         self._reserve_step = max(FIRST_RESERVE, preallocate)
         self._window: memoryview | None = None
@@ -180,7 +183,8 @@ class SegmentFile:
         file = self._file
         self.in_use = True
         if file is None:
-            file = self._open()
+            dropped, self._dropped = self._dropped, None
+            file = (dropped() if dropped else None) or self._open()
             if self.exists:
                 self._reserved = self._fs.file_size(file)
             else:
@@ -189,7 +193,30 @@ class SegmentFile:
                 self.exists = True
             self._file = file
             self._open_files.opened(self)
+            self.offer_file()
         return file
+
+    @property
+    def is_rolled(self) -> bool:
+        """Whether a later segment takes the appends. Implemented by ``Segment``."""
+        return False
+
+    def offer_file(self) -> None:
+        """Let the cache close the file soon, if the segment is rolled."""
+        if self.is_rolled and self.is_open:
+            self._open_files.rolled(self)
+
+    def drop_file(self) -> bool:
+        """Let go of a rolled and synced file; return whether it is one. Any thread may call this.
+
+        While a response still holds the file, further reads share its descriptor.
+        """
+        if self._is_written or not self.is_rolled:
+            return False
+        file, self._file = self._file, None
+        if file is not None:
+            self._dropped = weakref.ref(file)
+        return True
 
     def _open(self) -> File:
         return self._fs.open(self.path, write=self.is_writable, create=not self.exists)
@@ -210,7 +237,7 @@ class SegmentFile:
         self._window = None
         self._window_end = 0
         self._appends = self.fills = 0
-        self._file = None
+        self._file = self._dropped = None
 
     def pread(self, size: int, position: int) -> bytes:
         """Read ``size`` bytes at ``position``."""

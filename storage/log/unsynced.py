@@ -159,6 +159,7 @@ class UnsyncedState:
             self._retire(job.full_segments)
             for segment in job.segments[:-1]:  # the last one may have newer writes
                 segment.unpin()
+                segment.offer_file()
         if job.rolls == self._rolls:
             self._rolled_from = None
         if job.truncations != self._truncations:
