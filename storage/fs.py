@@ -411,6 +411,10 @@ class FileSystem:
         """Return the size and free space of the volume that holds ``path``."""
         return DiskSpace(*platform.disk_space(path))
 
+    def inodes(self, path: str) -> tuple[int, int]:
+        """Return a volume's total and available inodes, or zeros if it has no known limit."""
+        return platform.inodes(path) if self.is_persistent else (0, 0)
+
 
 def is_transient(error: OSError) -> bool:
     """Return whether ``error`` is a temporary shortage of disk space, descriptors or memory.

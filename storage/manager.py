@@ -19,7 +19,7 @@ from typing import Final
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import COMPACTED_INTERNAL_TOPICS, TopicPartition
+from kavka.protocol.topics import COMPACTED_INTERNAL_TOPICS, INTERNAL_TOPICS, TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import ThreadPoolFactory
@@ -44,6 +44,7 @@ from kavka.storage.loading.lost_head import forget_missing_head
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.flush import Flusher
 from kavka.storage.log.log import Log
+from kavka.storage.log.segment_limits import SegmentLimits
 from kavka.storage.log.topic_id import ZERO_TOPIC_ID
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.scheduler import LogMaintenance
@@ -106,6 +107,7 @@ class LogManager:
         self._logs: dict[TopicPartition, Log] = {}
         self._directory_of: dict[TopicPartition, LogDirectory] = {}
         self._start_waiters: dict[LogDirectory, list[Callable[[], None]]] = {}
+        self._segment_limits: dict[str, SegmentLimits] = {}  # by log directory
         self._started = False
         self._early_rolls = 0
         self._flusher: Flusher | None = None
@@ -271,8 +273,20 @@ class LogManager:
         added.files.rolls_early = (
             self.cleaner is not None and added.topic_partition.topic in COMPACTED_INTERNAL_TOPICS
         )
+        self._limit_segments(added)
         if directory.offline is not None:
             added.health.go_offline(OSError(directory.offline), directory.offline)
+
+    def _limit_segments(self, of: Log) -> None:
+        if self._fs.is_persistent and of.topic_partition.topic not in INTERNAL_TOPICS:
+            of.files.follow(self.segment_limits(os.path.dirname(of.directory)))
+
+    def segment_limits(self, path: str) -> SegmentLimits:
+        """Return the limits for the segments in a log directory."""
+        if path not in self._segment_limits:
+            interval_ms = self._config.get_int("log.retention.check.interval.ms")
+            self._segment_limits[path] = SegmentLimits(interval_ms)
+        return self._segment_limits[path]
 
     async def stop(self) -> None:
         """Flush, checkpoint and close all logs, then write the clean shutdown markers.
@@ -424,7 +438,7 @@ class LogManager:
 
         The original stays in use until :meth:`replace` is called.
         """
-        return self._load_log(
+        copy = self._load_log(
             of.topic_partition,
             path,
             of.config,
@@ -432,6 +446,8 @@ class LogManager:
             producer_expiration_ms=self._config.get_int(_PRODUCER_EXPIRATION),
             topic_id=of.topic_id,
         ).log
+        self._limit_segments(copy)
+        return copy
 
     def checkpoint_copy(self, copy: Log, directory: LogDirectory) -> None:
         """Checkpoint the start offset of a copy that is about to replace a log. *Blocks.*

@@ -488,6 +488,17 @@ def disk_space(path: str) -> tuple[int, int]:
     return usage.total, usage.free
 
 
+def inodes(path: str) -> tuple[int, int]:
+    """Return a volume's total and available inodes, or zeros if it has no known limit."""
+    if not hasattr(os, "statvfs"):
+        return 0, 0
+    try:
+        found = os.statvfs(path)
+    except OSError:
+        return 0, 0
+    return found.f_files, found.f_favail
+
+
 def file_system_type(fd: int) -> str:
     """Return the type of the file system that holds a file, or "" if that is unknown."""
     return _mounted_type(os.fstat(fd).st_dev, os.fstatvfs(fd).f_fsid) if HAS_PROC else ""

@@ -12,6 +12,7 @@ import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from kavka.config import siblings
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
@@ -19,6 +20,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.capacity import (
     RESUME_BELOW,
+    UNLIMITED,
     Capacity,
     CapacityGauge,
     CapacityRules,
@@ -32,6 +34,7 @@ from kavka.storage.fs import DiskSpace, FileSystem
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
+from kavka.storage.log.segment_limits import affordable_rolls, lacks_inodes
 
 if TYPE_CHECKING:
     from kavka.protocol.messages.k30007_describe_health import CapacityReport
@@ -60,6 +63,7 @@ class CapacityGuard(Capacity):
         "_checking",
         "_config",
         "_directories",
+        "_few_inodes",
         "_fs",
         "_logs",
         "_neighbours",
@@ -100,6 +104,7 @@ class CapacityGuard(Capacity):
         self._running: asyncio.Task[None] | None = None
         self._stopped = False
         self._no_space: set[str] = set()  # paths that have been logged as full
+        self._few_inodes: set[str] = set()  # paths that have been logged as short of inodes
         self._rules = self._read_rules()
         self.rejections = 0
         """The number of rejected appends."""
@@ -237,7 +242,7 @@ class CapacityGuard(Capacity):
         online = list(self._logs.directories.online())
         paths = [each.path for each in online]
         loop = asyncio.get_running_loop()
-        spaces = await loop.run_in_executor(None, self._disk_spaces, paths)
+        spaces, inodes = await loop.run_in_executor(None, self._measure_volumes, paths)
         for gauge in self._directories.values():
             gauge.total = 0  # offline directories impose no limit
         for directory, space in zip(online, spaces, strict=True):
@@ -248,6 +253,7 @@ class CapacityGuard(Capacity):
                 if gauge.headroom(self._rules) < gauge.total // _NEAR:
                     self._allocated[directory.path] = _allocated(directory)
                 self._log_no_space(directory.path, space.free)
+                self._grant_rolls(directory.path, space.free, *inodes[directory.path])
         self._evaluate()
         # Before the threshold, or files that are deleted already would get producers rejected.
         is_short = any(each.is_short_of_space(self._rules) for each in self._directories.values())
@@ -271,6 +277,41 @@ class CapacityGuard(Capacity):
             log.warning(
                 "Log directory volume has free space again path=%s free_bytes=%d", path, free
             )
+
+    @property
+    def _sharers(self) -> int:
+        """The number of log directories that may be on one volume, as far as the settings show."""
+        return len(self._directories) * siblings.running_count(self._config)
+
+    def _grant_rolls(self, path: str, free_bytes: int, total_inodes: int, free_inodes: int) -> None:
+        """Set how many optional rolls a log directory may make until the next measurement."""
+        rolls = affordable_rolls(free_bytes, total_inodes, free_inodes)
+        self._logs.segment_limits(path).spare_rolls = rolls // self._sharers
+        if lacks_inodes(total_inodes, free_inodes) and path not in self._few_inodes:
+            self._few_inodes.add(path)
+            log.warning(
+                "Log directory volume ran short of inodes, so segments grow larger and "
+                "retention is less exact path=%s free_inodes=%d",
+                path,
+                free_inodes,
+            )
+
+    def _limit_segments(self) -> None:
+        """Give each log directory's segment limits its part of the scarcer kind of storage."""
+        percent = self._rules.threshold_percent
+        for path, volume in self._directories.items():
+            shared = ((volume, self._sharers), (self._budget, len(self._directories)))
+            headrooms = [
+                (gauge.total * percent // 100 - gauge.used) // count  # also at 100 %
+                for gauge, count in shared
+                if gauge.total
+            ]
+            self._logs.segment_limits(path).set_headroom(min(headrooms, default=UNLIMITED))
+
+    def _measure_volumes(
+        self, paths: list[str]
+    ) -> tuple[list[DiskSpace | None], dict[str, tuple[int, int]]]:
+        return self._disk_spaces(paths), {path: self._fs.inodes(path) for path in paths}
 
     def _disk_spaces(self, paths: list[str]) -> list[DiskSpace | None]:
         spaces: list[DiskSpace | None] = []
@@ -305,6 +346,7 @@ class CapacityGuard(Capacity):
             self._update(gauge, Usage(used, gauge.total), reset)
         self._update(self._budget, Usage(total, rules.budget_bytes), reset)
         self.credit = credit(self._gauges(), rules)
+        self._limit_segments()
 
     def _update(self, gauge: CapacityGauge, usage: Usage, reset: bool) -> None:
         rules = self._rules

@@ -27,6 +27,7 @@ from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.bulk_flush import flush_all
 from kavka.storage.log.log import Log
+from kavka.storage.log.segment_limits import SegmentLimits
 from kavka.storage.maintenance.removal import FileRemover
 from kavka.storage.maintenance.truncated import TruncatedRecords
 
@@ -519,6 +520,8 @@ class DirectoryLogManager(Protocol):
     def get(self, topic_partition: TopicPartition) -> Log | None: ...
 
     def directory_of(self, topic_partition: TopicPartition) -> LogDirectory | None: ...
+
+    def segment_limits(self, path: str) -> SegmentLimits: ...
 
     async def flush(self, of: Log) -> None:
         """Flush a log in a thread. If the flush fails, the log may be offline afterwards."""

@@ -18,6 +18,7 @@ from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.health import LogHealth
 from kavka.storage.log.notes import FIRST_SEGMENT, UNCLEANED_FROM, Note
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.segment_limits import SegmentLimits, applies_to, counted_timestamp
 from kavka.storage.log.segments import Segments
 from kavka.storage.log.unsynced import UnsyncedState
 from kavka.storage.names import (
@@ -36,6 +37,9 @@ _ORPHAN_SUFFIXES: Final = (*INDEX_SUFFIXES, TXN_CHECKSUM_SUFFIX)
 _ALWAYS: Final = -2  # below every timestamp, so the next append runs the roll check
 _SYNCED_OFTEN_MESSAGES: Final = 10_000
 _SYNCED_OFTEN_MS: Final = 10_000
+# A segment that could not roll at its limit is checked again after this much.
+_RECHECK_BYTES: Final = 256 << 10
+_RECHECK_MS: Final = 1000
 
 EARLY_ROLL_BYTES: Final = 256 * 1024
 """The size at which a segment rolls, regardless of segment.bytes, if ``rolls_early`` is set.
@@ -92,6 +96,7 @@ class LogFiles:
         "_fs",
         "_health",
         "_keys",
+        "_limits",
         "_open_files",
         "_random",
         "_segments",
@@ -100,6 +105,7 @@ class LogFiles:
         "active",
         "first_segment_note",
         "roll_after",
+        "roll_bytes",
         "rolls_early",
         "uncleaned_from",
         "uncleaned_note",
@@ -130,12 +136,15 @@ class LogFiles:
         self._truncated_to = -1
         self._health = health
         self._keys = keys
+        self._limits: SegmentLimits | None = None
         self.active: Segment = segments.last
         self.first_segment_note = Note(fs, directory, FIRST_SEGMENT)
         self.uncleaned_note = Note(fs, directory, UNCLEANED_FROM)
         self.uncleaned_from = segments.last.base_offset  # loading may know a lower offset
         self.roll_after = _ALWAYS
         """Timestamp (ms) above which an append must call :meth:`should_roll`."""
+        self.roll_bytes = config.segment_bytes
+        """Size of the active segment above which an append must do the same."""
         self.rolls_early = False
         """Whether to roll well before segment.bytes, so that the log cleaner can compact sooner."""
         self._activate(segments.last)
@@ -145,6 +154,24 @@ class LogFiles:
         self._config = config
         self._apply_config(self.active)
         self.update_notes()
+        self._update_count()
+
+    def follow(self, limits: SegmentLimits | None) -> None:
+        """Roll at the limits of a log directory from now on, or with None, stop doing so."""
+        if self._limits is not None:
+            self._limits.discard(self)
+        self._limits = limits
+        self._update_count()
+        self.force_roll_check()
+
+    def _update_count(self) -> None:
+        """Have the limits count this log while they apply to it and it has records."""
+        if self._limits is None:
+            return
+        if self._segments.size and applies_to(self._config):
+            self._limits.add(self)
+        else:
+            self._limits.discard(self)
 
     def update_notes(self) -> None:
         """Keep the notes current, which a compacted log has while it has several segments."""
@@ -170,6 +197,7 @@ class LogFiles:
         """Copy the settings that every append needs into the active segment."""
         config = self._config
         self.force_roll_check()
+        self.roll_bytes = config.segment_bytes
         segment.index_interval = config.index_interval_bytes
         segment.mapped = (
             config.flush_messages >= _SYNCED_OFTEN_MESSAGES and config.flush_ms >= _SYNCED_OFTEN_MS
@@ -212,6 +240,35 @@ class LogFiles:
         if segment.size and segment.first_timestamp >= 0:
             self.roll_after = segment.first_timestamp + limit - segment.roll_jitter_ms
         return False
+
+    def claim_optional_roll(self, size: int, timestamp: int, now_ms: int) -> bool:
+        """Return whether to roll for the limits of ``segment_limits.py``, or else cache them.
+
+        Call this after :meth:`should_roll` has returned False.
+        """
+        limits, config, segment = self._limits, self._config, self.active
+        if limits is None or not applies_to(config):
+            return False
+        limits.add(self)
+        if not segment.size:
+            return False
+        end = segment.size + size
+        limit = limits.limit_of(segment, config, self._segments.size + size)
+        is_large = end > limit.size
+        is_old = counted_timestamp(timestamp, config, now_ms) > limit.timestamp
+        if (is_large or is_old) and limits.take_roll(self._clock.monotonic()):
+            return True
+        next_size = end + _RECHECK_BYTES if is_large else limit.size
+        next_time = timestamp + _RECHECK_MS if timestamp > limit.timestamp else limit.timestamp
+        self.roll_bytes = min(config.segment_bytes, next_size)
+        self.roll_after = min(self.roll_after, next_time)
+        return False
+
+    def optional_roll_failed(self) -> None:
+        """Note the failure of a roll that :meth:`claim_optional_roll` has asked for."""
+        if self._limits is not None:
+            self._limits.roll_failed(self._clock.monotonic())
+        self.force_roll_check()
 
     @property
     def is_outgrown(self) -> bool:
@@ -397,6 +454,7 @@ class LogFiles:
         segment.rename(DELETED_SUFFIX)
         segment.release()
         self._segments.remove_first()
+        self._update_count()
         self.update_notes()
         next_offset = self._segments.first.base_offset
         return SegmentDeletion(segment, next_offset, reason, self._config.file_delete_delay_ms)

@@ -352,7 +352,7 @@ class Log:
             leader_epoch != self.leader_epochs.latest_epoch
             or self.health.offline is not None
             or not 0 <= timestamp <= self.files.roll_after
-            or not segment.has_room(size, last, self.config.segment_bytes)
+            or not segment.has_room(size, last, self.files.roll_bytes)
         ):
             return None
         _stamp(view, 0, first, length, leader_epoch)
@@ -440,9 +440,7 @@ class Log:
         """Return the segment for an append of ``size`` bytes, rolling a new one if necessary."""
         files = self.files
         segment = files.active
-        if timestamp <= files.roll_after and segment.has_room(
-            size, last, self.config.segment_bytes
-        ):
+        if timestamp <= files.roll_after and segment.has_room(size, last, files.roll_bytes):
             return segment
         if self.unsynced.needs_flush_before_append:
             self.flush()
@@ -457,9 +455,29 @@ class Log:
                     self.bounds.note_compacted()
             files.active.txn_index.preload()
             is_due = files.should_roll(size, timestamp, last, now_ms)
-        segment = self.roll(now_ms, first) if is_due else files.active
-        segment.encrypt_with(key)
-        return segment
+            is_wanted = not is_due and files.claim_optional_roll(size, timestamp, now_ms)
+        if is_due:
+            self.roll(now_ms, first)
+        elif is_wanted:
+            self._try_roll(now_ms, first)
+        files.active.encrypt_with(key)
+        return files.active
+
+    def _try_roll(self, now_ms: int, base_offset: int) -> None:
+        """Roll, or after a transient error, leave the active segment ready for the append."""
+        try:
+            self.fs.require_spare_descriptors()  # the flush after a failure would need some too
+            self.roll(now_ms, base_offset)
+        except (OSError, KafkaError) as error:
+            self.health.require_online()
+            self.files.optional_roll_failed()
+            log.warning(
+                "Failed to roll a segment, continuing in the active one: %s partition=%s",
+                error,
+                self.topic_partition,
+            )
+            if self.unsynced.needs_flush_before_append:
+                self.flush()
 
     def roll(self, now_ms: int | None = None, base_offset: int = 0) -> Segment:
         """Start a new segment at the log end offset, or at ``base_offset`` if that is larger.
@@ -728,6 +746,7 @@ class Log:
     def abandon(self) -> None:
         """Close all files without writing anything, for a deleted or offline log."""
         self.unsynced.detach_directory()
+        self.files.follow(None)
         self.segments.watch(None)
         if self.swap is not None:
             self.swap.detach_directory()
