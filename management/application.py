@@ -20,6 +20,7 @@ from starlette.responses import RedirectResponse, Response
 from starlette.routing import Route as Path
 from starlette.routing import Router
 
+from kavka.audit.files import audit_synced
 from kavka.management.alarms.cluster_name import instance_name
 from kavka.management.api.models import Results
 from kavka.management.api.resources import BASE, all_routes, path_of
@@ -152,7 +153,10 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
     async def endpoint(request: Request) -> Response:
         audit = RequestAudit(request)
         with priority(), audited(audit, route):
-            return await handle(request, audit)
+            response = await handle(request, audit)
+        if route.method != "GET":
+            await audit_synced()
+        return response
 
     async def handle(request: Request, audit: RequestAudit) -> Response:
         call: Call | None = None

@@ -5,7 +5,7 @@ requests in progress still get their responses.
 """
 
 import asyncio
-from collections.abc import Coroutine, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Hashable, Iterable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -54,6 +54,27 @@ def respond_in_task(
         pending = Pending(exclusive=True)
     run_in_background(broker, _complete(work, pending))
     return pending
+
+
+def respond_after(
+    broker: RequestServices, response: "Response | Pending", wait: Callable[[], Awaitable[None]]
+) -> Pending:
+    """Hold back a handler's ``response``: once that is complete, await ``wait()`` first."""
+    held = Pending(exclusive=isinstance(response, Pending) and response.exclusive)
+    finished = asyncio.Event()
+    if isinstance(response, Pending) and not response.done:
+        response.when_done = finished.set
+        if not response.exclusive:  # it may be parked, whereas a task outlasts its client
+            held.on_disconnect(response.cancel)
+    else:
+        finished.set()
+
+    async def release() -> "Response | Pending":
+        await finished.wait()
+        await wait()
+        return response
+
+    return respond_in_task(broker, release(), held)
 
 
 def run_in_background(broker: RequestServices, work: Coroutine[Any, Any, None]) -> None:

@@ -14,11 +14,12 @@ from inspect import iscoroutinefunction, isgeneratorfunction
 from struct import Struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
+from kavka.audit.files import audit_files, audit_synced
 from kavka.broker.network.disconnects import expects_response
 from kavka.broker.network.lanes import lane_of
 from kavka.broker.network.writer import size_of
 from kavka.broker.requests import time_slicing
-from kavka.broker.requests.deferred import respond_in_task
+from kavka.broker.requests.deferred import respond_after, respond_in_task
 from kavka.broker.requests.request import (
     Disconnect,
     Pending,
@@ -68,6 +69,10 @@ _SERVED_WHILE_STARTING: Final = frozenset((4, 5, 6, 7, 17, 18, 36))
 These are the controller's requests, plus the SASL and ApiVersions requests that open its
 connection. They arrive on the same listeners as client requests.
 """
+AUDITED: Final = frozenset(
+    (19, 20, 21, 30, 31, 33, 34, 37, 38, 39, 40, 42, 43, 44, 45, 47, 49, 51, 64, 92)
+)
+"""The API keys of administrative changes, whose responses wait for a sync of the audit log."""
 _HOLD_SECONDS: Final = 10.0  # then the client is disconnected, and tries another broker
 
 
@@ -534,6 +539,14 @@ class Dispatcher:
         """
         if route.handle_raw is not None:
             return route.handle_raw(self._broker, request)
+        response = self._call_decoded(route, request)
+        if route.key in AUDITED and audit_files():
+            if isinstance(response, Pending):
+                response.request = request
+            return respond_after(self._broker, response, audit_synced)
+        return response
+
+    def _call_decoded(self, route: Route, request: Request) -> "Response | Pending":
         request.message = body = codec.decode(route.request_class, request.body, request.version)
         assert route.handle is not None
         if self.admin_fence is not None and route.key in keys.ADMIN_WRITES:

@@ -2,13 +2,19 @@
 
 The broker and its management process each write one size-limited file and keep one rotated file.
 Write errors are ignored, because every line also goes to the broker's regular log.
+
+The line of a successful action is synced in a thread, and the action's response waits for that.
 """
 
+import asyncio
 import logging
 import os
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from typing import Final
 
 from kavka.config.limits import AUDIT_FILE_BYTES_MAX
+from kavka.runtime import platform
 
 BROKER_AUDIT_FILE: Final = "audit.log"
 CONSOLE_AUDIT_FILE: Final = "audit-console.log"
@@ -19,7 +25,10 @@ FILES: Final = (
     CONSOLE_AUDIT_FILE,
     CONSOLE_AUDIT_FILE + ROTATED_SUFFIX,
 )
+IS_CHANGE: Final = "is_change"
+"""The attribute of a log record whose line must survive a power loss."""
 
+_SYNC_SECONDS: Final = 5.0  # a stalled disk must not block the requests that move work off it
 _MS: Final = 1000
 _TAIL_BYTES: Final = 64 * 1024  # longer than any line
 _LOGGER: Final = "kavka.audit"
@@ -37,6 +46,9 @@ class AuditFile(logging.Handler):
         self._file = -1
         self._size = 0
         self._last = ""  # the hash of the last line
+        self._syncer = ThreadPoolExecutor(1, "audit-sync")
+        self._last_sync: Future[None] | None = None
+        self._has_new_name = False  # the file may have been created or rotated since the last sync
 
     def emit(self, record: logging.LogRecord) -> None:
         from kavka.audit.chain import chained, header  # imported on first use
@@ -58,6 +70,32 @@ class AuditFile(logging.Handler):
             self._last = last
         except OSError:
             pass  # a full or failed disk, which the storage layer reports
+        if getattr(record, IS_CHANGE, False):
+            self._request_sync()
+
+    async def synced(self) -> None:
+        """Wait until the changes that were logged so far are on disk, or the wait times out."""
+        if self._last_sync is not None and not self._last_sync.done():
+            await asyncio.wait([asyncio.wrap_future(self._last_sync)], timeout=_SYNC_SECONDS)
+
+    def _request_sync(self) -> None:
+        last = self._last_sync
+        is_queued = last is not None and not (last.running() or last.done())
+        if not is_queued:
+            with suppress(RuntimeError):  # the process is exiting, or can start no thread
+                self._last_sync = self._syncer.submit(self._sync)
+
+    def _sync(self) -> None:
+        """Sync the lines that were written before this call, even if the file rotates meanwhile."""
+        _sync_file(self._path)
+        assert self.lock is not None
+        with self.lock:  # which is also held during emit()
+            has_new_name = self._has_new_name
+            self._has_new_name = False
+        if has_new_name:
+            _sync_file(self._path + ROTATED_SUFFIX)
+            with suppress(OSError):
+                platform.sync_directory(os.path.dirname(self._path))
 
     def _open(self) -> None:
         """Open the audit file, and continue the hash chain from the last line that was written.
@@ -69,6 +107,7 @@ class AuditFile(logging.Handler):
         if self._file >= 0:
             os.close(self._file)
         self._file = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
+        self._has_new_name = True
         self._size = os.fstat(self._file).st_size
         directory, name = os.path.split(self._path)
         end = read_before(
@@ -91,9 +130,25 @@ class AuditFile(logging.Handler):
         self._size += written
 
 
+def _sync_file(path: str) -> None:
+    with suppress(OSError), open(path, "rb") as file:
+        platform.sync_data(file.fileno())
+
+
 def add_audit_file(directory: str, name: str) -> None:
     """Make this process also write its audit log to the file ``name`` in ``directory``."""
     logging.getLogger(_LOGGER).addHandler(AuditFile(os.path.join(directory, name)))
+
+
+def audit_files() -> list[AuditFile]:
+    """Return the audit files of this process. A broker that is embedded in a test has none."""
+    return [each for each in logging.getLogger(_LOGGER).handlers if isinstance(each, AuditFile)]
+
+
+async def audit_synced() -> None:
+    """Wait until the changes that this process has logged would survive a power loss."""
+    for each in audit_files():
+        await each.synced()
 
 
 def read_before(directory: str, name: str, end: int, size: int) -> tuple[bytes, int]:

@@ -16,6 +16,7 @@ import logging
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
+from kavka.audit.files import IS_CHANGE
 from kavka.config.limits import (
     AUDIT_FAILURES_PER_MINUTE_MAX,
     AUDIT_LINES_PER_MINUTE_MAX,
@@ -124,6 +125,7 @@ class AuditLog:
             source.host,
             source.listener,
             client,
+            extra={IS_CHANGE: outcome == _DONE},
         )
 
     def end_window(self) -> None:

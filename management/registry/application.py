@@ -10,6 +10,7 @@ from starlette.datastructures import QueryParams
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
+from kavka.audit.files import audit_synced
 from kavka.management.http.guards import SAFE_METHODS, SecurityMiddleware
 from kavka.management.http.signature import refuse_dry_run
 from kavka.management.problems import Problem, problem_of
@@ -58,6 +59,8 @@ def application(
             raise problem_of(error) or error from None
         target = b"?".join((scope["raw_path"], scope["query_string"])).decode(errors="replace")
         status, content = await respond(registry, caller, request.method, target, body)
+        if request.method not in SAFE_METHODS:
+            await audit_synced()
         await Response(content, status, media_type=_MEDIA_TYPE)(scope, receive, send)
 
     return SecurityMiddleware(serve, hosts, _problem_response)
