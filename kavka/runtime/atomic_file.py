@@ -1,4 +1,4 @@
-# ruff: noqa: PTH105, PTH108
+# ruff: noqa: PTH103, PTH105, PTH108, PTH110, PTH112
 """Writing a whole file, such as a certificate or a settings file, atomically and durably."""
 
 import contextlib
@@ -39,3 +39,17 @@ def write_file(path: "os.PathLike[str]", data: bytes, mode: int = 0o666) -> None
     """Replace ``path`` with ``data`` through :func:`atomic_file`."""
     with atomic_file(path, mode) as file:
         file.write(data)
+
+
+def make_directory(path: "str | os.PathLike[str]", mode: int = 0o777) -> None:
+    """Durably create a directory and its parents, if they are missing. *May block long.*
+
+    A power loss could otherwise take the directory, even with synced files in it.
+    """
+    if os.path.isdir(path):
+        return
+    parent = os.path.dirname(os.path.abspath(path))
+    if not os.path.exists(parent):
+        make_directory(parent)
+    os.makedirs(path, mode, exist_ok=True)
+    platform.sync_directory(parent)

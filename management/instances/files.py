@@ -214,7 +214,9 @@ def zookeeper_program(folder: Path, port: int) -> Program:
     home = folder / ZOOKEEPER
     zookeeper.configure(home, port)
     command = zookeeper.command(home)
-    return Program(ZOOKEEPER, command, {}, lambda pid, output: zookeeper.is_serving(pid, port))
+    return Program(
+        ZOOKEEPER, command, {}, lambda pid, output: zookeeper.confirm_start(home, pid, port)
+    )
 
 
 def rotate_logs(folder: Path) -> None:

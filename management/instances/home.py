@@ -21,7 +21,7 @@ from kavka.management.instances.errors import InstanceError, InstanceNotFound
 from kavka.management.instances.instance import Instance, decode_instance, encode_instance
 from kavka.management.instances.states import State
 from kavka.runtime import platform
-from kavka.runtime.atomic_file import PRIVATE, write_file
+from kavka.runtime.atomic_file import PRIVATE, make_directory, write_file
 from kavka.runtime.texts import tr
 
 HOME: Final = "KAVKA_INSTANCES"
@@ -82,7 +82,7 @@ class Home:
     @contextmanager
     def locked(self) -> Iterator[None]:
         """Hold the exclusive lock on the directory with all instances."""
-        self.path.mkdir(_DIRECTORY_MODE, parents=True, exist_ok=True)
+        make_directory(self.path, _DIRECTORY_MODE)
         with (self.path / _LOCK).open("w") as lock:
             platform.lock_file(lock.fileno(), wait=True)
             yield
@@ -96,6 +96,9 @@ class Home:
                 path.replace(path.with_suffix(".log.1"))
             with path.open("a", encoding="utf-8") as journal:
                 journal.write(f"{now} {quote_value(user)} {instance} {what}\n")
+                journal.flush()
+                platform.sync_data(journal.fileno())
+            platform.sync_directory(str(self.path))
 
     def all(self) -> list[Instance]:
         """Return all instances sorted by name, including those whose creation failed."""
@@ -163,7 +166,7 @@ class Folder:
 
     def write(self, instance: Instance) -> None:
         """Write ``instance.json``. The caller must hold the lock."""
-        self.path.mkdir(_DIRECTORY_MODE, exist_ok=True)
+        make_directory(self.path, _DIRECTORY_MODE)
         write_file(self.path / _FILE, encode_instance(instance), PRIVATE)
 
     def clear(self) -> None:

@@ -132,6 +132,23 @@ def is_serving(pid: int, port: int) -> bool:
     return listens and responds(port)
 
 
+def confirm_start(home: Path, pid: int, port: int) -> bool:
+    """Return whether the server in ``home`` is serving, and if so, sync its snapshots. *Blocks.*
+
+    ZooKeeper syncs only its transaction log, but cannot start from that without a snapshot.
+    """
+    if not is_serving(pid, port):
+        return False
+    snapshots = home / "data" / "version-2"
+    for path in snapshots.glob("snapshot.*"):
+        with contextlib.suppress(FileNotFoundError), path.open("rb") as file:  # purged meanwhile
+            platform.sync_data(file.fileno())
+    for directory in (snapshots, snapshots.parent, home, home.parent):
+        with contextlib.suppress(FileNotFoundError):  # a member of an ensemble may have no data yet
+            platform.sync_directory(str(directory))
+    return True
+
+
 def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
     """Start the server in ``home`` as a child process, and wait until it responds.
 
@@ -153,7 +170,7 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
     while time.monotonic() < deadline:
         if process.poll() is not None:
             break
-        if is_serving(process.pid, port):
+        if confirm_start(home, process.pid, port):
             return process
         time.sleep(0.05)
     process.kill()

@@ -144,6 +144,7 @@ class Tree:
         self._run("PRAGMA locking_mode = EXCLUSIVE")
         self._run("PRAGMA journal_mode = WAL")
         self._run("PRAGMA synchronous = FULL")
+        self._run("PRAGMA fullfsync = ON")  # on macOS, fsync leaves the data in the drive's cache
         (written_format,) = self._run("PRAGMA user_version").fetchone()
         if written_format == 0:
             self._begin()

@@ -70,7 +70,7 @@ class KeyManager:
         self._loop = asyncio.get_running_loop()
         noted = any(map(_listed_key_ids, self._directories.online()))
         if noted or self._config.get_bool(ENABLE) or _is_set(self._config):
-            keys = await self._loop.run_in_executor(None, _load, self._config)
+            keys = await self._loop.run_in_executor(None, self._load, self._config)
             await self._in_each_directory(partial(self._check, keys))
             if not keys and self._config.get_bool(ENABLE):
                 raise _needs_a_key()
@@ -88,7 +88,7 @@ class KeyManager:
             if config.get_bool(ENABLE):
                 raise _needs_a_key()
         elif LOCATION in config.dynamic_broker:
-            keys = await asyncio.get_running_loop().run_in_executor(None, _load, config)
+            keys = await asyncio.get_running_loop().run_in_executor(None, self._load, config)
             if not validate_only and not len(self.keys):
                 try:
                     await self._activate(keys)
@@ -102,6 +102,19 @@ class KeyManager:
         self._stopped = True
         while self._reloading is not None:
             await asyncio.wait((self._reloading,))
+
+    def _load(self, config: BrokerConfig) -> list[Key]:
+        """Load the configured keys, and sync their file. *Blocks.* Raises ConfigError."""
+        from kavka.storage.encryption.source import load, source_of  # most brokers have no keys
+        from kavka.storage.external_files import sync_external
+
+        source = source_of(config)
+        if source is None:
+            return []
+        keys = load(source)
+        if source.name == LOCATION:  # after the read, so that the sync covers all of these keys
+            sync_external(self._fs, source.value)
+        return keys
 
     async def _in_each_directory(self, work: Callable[[LogDirectory], None]) -> None:
         """Run ``work`` for each online directory, in a thread.
@@ -156,7 +169,7 @@ class KeyManager:
     async def _load_changed(self) -> None:
         loop = asyncio.get_running_loop()
         try:
-            keys = await loop.run_in_executor(None, _load, self._config)
+            keys = await loop.run_in_executor(None, self._load, self._config)
             if [key.id for key in keys] != self._loaded_ids:
                 await self._activate(keys)
             self.audit.on_loaded([key.id.hex() for key in keys])
@@ -185,14 +198,6 @@ class KeyManager:
 
 def _is_set(config: BrokerConfig) -> bool:
     return any(config.get_optional_str(name) for name in (LOCATION, COMMAND))
-
-
-def _load(config: BrokerConfig) -> list[Key]:
-    """Load the configured keys. *Blocks.* Raises ConfigError."""
-    from kavka.storage.encryption.source import load, source_of  # most brokers have no keys
-
-    source = source_of(config)
-    return [] if source is None else load(source)
 
 
 def _needs_a_key() -> ConfigError:

@@ -75,7 +75,7 @@ def parse(data: bytes, name: str, where: str) -> list[Key]:
     with suppress(TextError):  # binary data is reported below, as an invalid key
         data = decode(data).encode()
     for number, line in enumerate(data.splitlines(), 1):
-        text = line.strip()
+        text = line.lstrip(b"\0").strip()  # a power loss can turn an unsynced key into zeros
         if text and not text.startswith(b"#"):
             secret = _secret(text)
             if secret is None:

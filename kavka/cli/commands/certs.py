@@ -444,7 +444,7 @@ def _unless_completed(
 
 def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:
     """Write the files. Writes nothing if one of them exists and ``overwrite`` is false."""
-    from kavka.runtime.atomic_file import PRIVATE, atomic_file
+    from kavka.runtime.atomic_file import PRIVATE, atomic_file, make_directory
 
     existing = [file.name for file in files if (directory / file.name).exists()]
     if existing and not overwrite:
@@ -458,7 +458,7 @@ def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> 
         with ExitStack() as stack:
             for file in reversed(files):  # the stack replaces them in the opposite order
                 path = directory / file.name
-                path.parent.mkdir(parents=True, exist_ok=True)
+                make_directory(path.parent)
                 stream = stack.enter_context(atomic_file(path, PRIVATE if file.private else 0o644))
                 stream.write(file.data)
                 stream.flush()

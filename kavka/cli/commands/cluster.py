@@ -23,7 +23,7 @@ from kavka.cli.output import or_dash, print_json, print_table, sanitize, shell_w
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
 from kavka.runtime import children, platform
-from kavka.runtime.atomic_file import write_file
+from kavka.runtime.atomic_file import make_directory, write_file
 
 READY_SECONDS: Final = 60.0
 STOP_SECONDS: Final = 30.0
@@ -67,7 +67,7 @@ class LocalCluster:
             ]
             for number, port in ports.items():
                 home = self._directory / f"zookeeper-{number}"
-                (home / "data").mkdir(parents=True, exist_ok=True)
+                make_directory(home / "data")
                 write_file(home / "data" / "myid", b"%d\n" % number)
                 self._start_server(home, port, members)
         addresses = ",".join(f"127.0.0.1:{port}" for port in ports.values())
@@ -264,7 +264,7 @@ def up(
         if "=" not in assignment:
             raise click.UsageError(f"--set {assignment} must have the form KEY=VALUE")
     directory = directory.absolute()
-    directory.mkdir(parents=True, exist_ok=True)
+    make_directory(directory)
     local_cluster = LocalCluster(directory, assignments)
     try:
         local_cluster.catch_signals()

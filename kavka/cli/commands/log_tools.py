@@ -284,6 +284,7 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
     from kavka.storage.directories.further import further_with_logs
     from kavka.storage.directories.key_use import keys_in_use
     from kavka.storage.directories.meta import LogDirectoryError
+    from kavka.storage.external_files import sync_external
     from kavka.storage.fs import FileSystem
 
     try:
@@ -297,11 +298,13 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
             return 0
         if encryption_keys is None:
             raise click.UsageError("Specify the key file with --encryption-keys FILE")
+        keys = keyring(encryption_keys)
+        sync_external(FileSystem(), encryption_keys)
         changes = [
             reencryption.reencrypt(
                 FileSystem(),
                 each,
-                keyring(encryption_keys),
+                keys,
                 encrypt=not decrypt,
                 now_ms=int(time.time() * 1000),
                 warn=lambda text: click.echo(text, err=True),

@@ -433,11 +433,11 @@ async def opened_store(config: "BrokerConfig") -> "AsyncIterator[MetadataStore]"
         if config.embedded:
             from kavka.config.volumes import STORE_FILE, main_directory
             from kavka.replication.store.local import LocalStore
+            from kavka.runtime.atomic_file import make_directory
 
             directory = os.path.abspath(main_directory(config.log_dirs))
-            fs = FileSystem()
-            fs.mkdir(directory, parents=True)
-            lock = DirectoryLock(fs, directory)
+            make_directory(directory)
+            lock = DirectoryLock(FileSystem(), directory)
             store = await LocalStore.open(os.path.join(directory, STORE_FILE), clock)
         else:
             from kavka.broker.cluster import zookeeper

@@ -27,6 +27,7 @@ from kavka.client.copy.report import Report
 from kavka.client.copy.store import PRIVATE_DIRECTORY, Store, is_backup, locked
 from kavka.protocol.records.batch import read_header
 from kavka.protocol.topics import TopicPartition, require_topic_name
+from kavka.runtime.atomic_file import make_directory
 
 SEGMENT_BYTES: Final = 128 << 20
 _SAVE_SECONDS: Final = 5.0  # the most work that a killed run loses
@@ -203,7 +204,7 @@ def write_backup(directory: Path, cluster_id: str, *, dry_run: bool) -> Iterator
     if dry_run:
         yield BackupSide(_continued(directory, cluster_id))
         return
-    directory.mkdir(PRIVATE_DIRECTORY, parents=True, exist_ok=True)
+    make_directory(directory, PRIVATE_DIRECTORY)
     _continued(directory, cluster_id)  # leave no lock file in a directory that is not ours
     with locked(directory):
         store = _continued(directory, cluster_id)

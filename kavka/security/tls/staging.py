@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from kavka.config.option import ConfigError
-from kavka.runtime.atomic_file import PRIVATE, write_file
+from kavka.runtime.atomic_file import PRIVATE, make_directory, write_file
 from kavka.security import password_rules
 from kavka.security.tls import pem
 from kavka.security.tls.context import (
@@ -79,7 +79,7 @@ def copy_upload(path: str, directory: str) -> str:
     missing, both report that. *Blocks*. Raises OSError.
     """
     copy = Path(directory, Path(path).name)
-    copy.parent.mkdir(exist_ok=True)
+    make_directory(copy.parent)
     with suppress(FileNotFoundError):
         write_file(copy, Path(path).read_bytes(), PRIVATE)
     return str(copy)

@@ -43,6 +43,14 @@ def test_the_last_key_is_the_newest(tmp_path: Path, content: str) -> None:
     assert loaded(location=str(tmp_path / "keys")) == ids(ONE, TWO)
 
 
+def test_zeros_in_place_of_an_appended_key_are_skipped(tmp_path: Path) -> None:
+    path, torn = tmp_path / "keys", f"{TEXT[ONE]}\n" + "\0" * 45
+    path.write_text(torn)
+    assert loaded(location=str(path)) == ids(ONE)
+    path.write_text(f"{torn}{TWO.hex()}\n")
+    assert loaded(location=str(path)) == ids(ONE, TWO)
+
+
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
