@@ -2,25 +2,27 @@
 
 import json
 import os
+import re
 import signal
 import socket
 import sqlite3
 import time
 from collections import defaultdict
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 from kavka.config.volumes import STORE_FILE
+from kavka.management.instances.process import find
 from tests.alarms.site import HOST_RULES, Site, until_second
 from tests.console.brokers import commit, write_hanging_transaction
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import log_in
 from tests.support.receivers import running_hook
-from tests.support.volumes import fill, mounted
+from tests.support.volumes import fill, mounted, remount, shut_down
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
@@ -324,12 +326,67 @@ def broker_that_stays_stopped(site: Site) -> None:
     site.expect_end("broker-down")
 
 
+def _is_in_use(volume: Path) -> bool:
+    """Return whether a process has a file of the volume open."""
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # the process has ended
+            if any(each.readlink().is_relative_to(volume) for each in process.glob("fd/*")):
+                return True
+    return False
+
+
+def instance_power_loss(site: Site) -> None:
+    volume = site.stack.enter_context(mounted("ext4", site.directory, 2048))
+    site.environment["KAVKA_INSTANCES"] = str(volume / "instances")
+    site.create(3)
+    site.command("topics", "create", "synced", "--config=flush.messages=1")
+    for topic in ("synced", "orders"):
+        site.command("produce", topic, stdin="x\n" * 100)
+    processes = [find(path) for path in site.folder.path.glob("*.pid")]
+    site.signal("*", signal.SIGSTOP)
+    shut_down(volume, flush=False)
+    for process in processes:
+        process.signal(signal.SIGKILL)
+    wait_for("an unused volume", lambda: not _is_in_use(volume))
+    remount(volume)
+    site.instance("unfreeze")
+    site.expect("records-lost", "orders-")
+    site.instance("restart")
+    site.await_evaluations(2)
+    messages = site.messages("records-lost")
+    assert {each["event"] for each in messages} == {"raised"}
+    named = [name for each in messages for name in re.findall(r"(\S+) from offset", each["text"])]
+    assert sorted(named) == ["orders-0", "orders-1", "orders-2"]
+
+
+def removed_segments(site: Site) -> None:
+    broker = site.serve()
+
+    def lose(topic: str) -> None:
+        site.command("topics", "create", topic, "--partitions=1")
+        site.command("produce", topic, stdin="x\n")
+        broker.stop()
+        for segment in broker.data_dir.glob(f"{topic}-0/*.log"):
+            segment.unlink()
+        broker.start()
+
+    lose("orders")
+    assert "reset-offsets" in site.expect("records-lost", "orders-0")["advice"]
+    broker.stop()
+    broker.start()
+    site.await_evaluations(2)
+    assert len(site.messages("records-lost")) == 1
+    lose("payments")
+    [second] = wait_for("the second loss", lambda: site.messages("records-lost")[1:], 100)
+    assert "payments-0" in second["text"]
+
+
 INCIDENTS = (
     crashing_broker, expired_offsets, overtaken_group, full_instance_disk, expiring_token,
     changed_password, dead_instance, hanging_console, lost_key, leaked_connections,
     hanging_transaction, replaced_package, dead_channel, dead_sole_channel, night_and_late_channel,
     full_disk_and_restart, broker_that_stays_stopped, dead_supervisor, crashing_zookeeper,
-    unwritable_history,
+    unwritable_history, instance_power_loss, removed_segments,
 )  # fmt: skip
 
 
