@@ -23,8 +23,9 @@ BUDGET = 1_000_000
     ("need", "disk", "flavour"),
     [
         (StorageRequirement(gb=100), 437, "100"),
-        (StorageRequirement(mb_per_second=10), 8721, "100"),  # the example of docs/sizing.md
-        (StorageRequirement(mb_per_second=100), 86_265, "300"),
+        (StorageRequirement(mb_per_second=10), 9582, "100"),  # the example of docs/sizing.md
+        (StorageRequirement(mb_per_second=100), 94_881, None),
+        (StorageRequirement(mb_per_second=100, days=2), 63_289, "300"),
         (StorageRequirement(gb=1, replicas=1, brokers=1), 36, "100"),
         (StorageRequirement(gb=90_000), 299_274, None),
     ],

@@ -15,6 +15,7 @@ RESERVE_GB: Final = 33
 _USABLE: Final = 0.95  # fraction of a disk that remains after formatting
 # Fraction of the usable space at which capacity.policy takes effect.
 _THRESHOLD: Final = cast(int, BROKER_OPTIONS["capacity.threshold.percent"].default) / 100
+_OVERSTAY: Final = 1.1  # retention deletes whole segments, each of which spans a tenth of it
 _DAY_SECONDS: Final = 86_400
 _MB_PER_GB: Final = 1_000
 # docs/reference/sizing.md has the measurements behind these.
@@ -29,7 +30,7 @@ Positive = Annotated[float, msgspec.Meta(gt=0, le=1e9)]
 class StorageRequirement(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Data to retain: either ``gb``, or ``days`` of traffic at ``mb_per_second``.
 
-    Sizes are as producers send them, before replication.
+    Sizes are as producers send them, before replication. Traffic stays a tenth longer than ``days``.
     """
 
     gb: Positive | None = None
@@ -88,7 +89,7 @@ def size_of(need: StorageRequirement) -> Size:
                     '("mb_per_second" and "days")'
                 )
             )
-        messages = need.mb_per_second * need.days * _DAY_SECONDS / _MB_PER_GB
+        messages = need.mb_per_second * need.days * _DAY_SECONDS * _OVERSTAY / _MB_PER_GB
     replicas = messages * need.replicas
     reserve = float(RESERVE_GB * need.brokers)
     disk = ceil((replicas / _THRESHOLD + reserve) / _USABLE)
