@@ -73,7 +73,7 @@ async def _render_list(
     query = query or TopicQuery()
     # Blank fields inherit these values, so a topic also follows later changes of the retention.
     defaults = await current_settings(
-        call, "num.partitions", "default.replication.factor", *_RETENTION
+        call, "num.partitions", "default.replication.factor", "min.insync.replicas", *_RETENTION
     )
     retention = next(int(defaults[n]) * unit for n, unit in _RETENTION.items() if n in defaults)
     is_managed = call.app.config.get_str("profile") != "default"

@@ -13,6 +13,7 @@ from kavka.client.admin.broker_rules import describe_gaps
 from kavka.client.admin.brokers import describe_cluster, find_machines, log_directories
 from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.placement import ReplicaPlacer
+from kavka.client.admin.synchronous import describe_switches
 from kavka.client.admin.throttles import RATES, Moves, brokers_of, clear_throttles, throttle_moves
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
@@ -180,13 +181,14 @@ async def review_plan(
         moves.append(Move(tp.topic, tp.partition, list(before), list(after), size * len(new)))
     reporting = {broker for disk in found.disks for broker in disk.brokers}
     gaps = await describe_gaps(cluster, planned, reporting)
+    switches = await describe_switches(cluster, planned)
     return Review(
         moves=moves,
         bytes=sum(move.bytes for move in moves),
         seconds=max(received.values(), default=0) / throttle if throttle else None,
         disks=disk_space.describe_disks(found),
         waves=len(found.waves),
-        warnings=gaps + disk_space.describe_risks(found),
+        warnings=gaps + switches + disk_space.describe_risks(found),
         shortage=disk_space.describe_shortage(found),
     )
 
