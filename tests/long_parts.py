@@ -18,6 +18,7 @@ PARTS = {
     "platforms": "platforms/|simulated_os/",
     "cluster": "cluster/",
     "soak": "soak/",
+    "retention": "year/test_retention",
     "year": "year/",
     "alarms": "alarms/",
     "interruptions": "simulator/test_interruptions",

@@ -20,7 +20,7 @@ TOPICS = {
 }
 _PARTITIONS = 3
 _TIMEOUT = 60
-_QUICK_RETRIES = {  # a skip closes the clients' connections as idle
+QUICK_RETRIES = {  # a skip closes the clients' connections as idle
     "reconnect.backoff.ms": 5,
     "reconnect.backoff.max.ms": 50,
     "retry.backoff.ms": 10,
@@ -41,7 +41,7 @@ class Workload:
     """Clients that stay open all year, and jobs that leave ids, groups and topics behind."""
 
     def __init__(self, settings: dict[str, str], clock: SimulatedClock) -> None:
-        self._settings = settings | _QUICK_RETRIES
+        self._settings = settings | QUICK_RETRIES
         self._clock = clock
         self._random = random.Random(1)
         self._numbers = count()
