@@ -30,7 +30,7 @@ Positive = Annotated[float, msgspec.Meta(gt=0, le=1e9)]
 class StorageRequirement(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     """Data to retain: either ``gb``, or ``days`` of traffic at ``mb_per_second``.
 
-    Sizes are as producers send them, before replication. Traffic stays a tenth longer than ``days``.
+    Sizes are as producers send them, before replication. The estimate adds a tenth to ``days``.
     """
 
     gb: Positive | None = None
