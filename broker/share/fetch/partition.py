@@ -59,9 +59,11 @@ and clients get COORDINATOR_NOT_AVAILABLE.
 """
 
 
-async def first_start_offset(broker: ShareFetchServices, partition: Partition, reset: str) -> int:
+async def first_start_offset(
+    broker: ShareFetchServices, partition: Partition, reset: str, latest: int
+) -> int:
     """Return the offset that ``share.auto.offset.reset`` selects. Raises KafkaError."""
-    log, latest = partition.log, partition.high_watermark
+    log = partition.log
     if reset == "latest":
         return latest
     if reset == "earliest":
@@ -237,27 +239,35 @@ class SharePartition:
 
     async def _load(self) -> None:
         broker, key, persister = self._broker, self.key, self._broker.share_persister
+        latest = self.partition.high_watermark  # records that arrive while this waits are new
         # Reading the state overwrites the epoch of the previous leader, which the summary has.
         summary = (await persister.read_summaries([key]))[key]
         if isinstance(summary, KafkaError):
             raise summary
-        state = await persister.read(key, self._leader_epoch)
-        if (error := self.check()) is not None:
-            raise error
+        if UNKNOWN < summary.leader_epoch < self._leader_epoch:
+            # Only that epoch shows where records were lost, so it stays until the state is right.
+            await self._read_surviving(summary, summary.leader_epoch)
+        state = await self._read_surviving(summary, self._leader_epoch)
         if state.start_offset == UNKNOWN:
             reset = broker.group_configs.get(key.group_id).share_auto_offset_reset
-            start = await first_start_offset(broker, self.partition, reset)
+            start = await first_start_offset(broker, self.partition, reset, latest)
             # Stored at once, or the next leader would choose a later offset and skip records.
             state = await self._store(state._replace(start_offset=start, batches=()))
-        else:
-            is_same = summary.state_epoch == state.state_epoch
-            end = surviving_end(self.partition.log, summary.leader_epoch if is_same else UNKNOWN)
-            if state.start_offset > end or any(each.last_offset >= end for each in state.batches):
-                state = await self._truncate(state, end)
         self.records = InFlightRecords(state.start_offset, state.batches)
         self._state_epoch = state.state_epoch
         if any(each.state == ARCHIVING for each in state.batches):
             self._start_dead_letters()
+
+    async def _read_surviving(self, summary: ShareState, leader_epoch: int) -> ShareState:
+        """Read the state in ``leader_epoch``, and truncate it if it is ahead of the log."""
+        state = await self._broker.share_persister.read(self.key, leader_epoch)
+        if (error := self.check()) is not None:
+            raise error
+        is_same = summary.state_epoch == state.state_epoch
+        end = surviving_end(self.partition.log, summary.leader_epoch if is_same else UNKNOWN)
+        if state.start_offset > end or any(each.last_offset >= end for each in state.batches):
+            return await self._truncate(state, end)
+        return state
 
     async def _truncate(self, state: ShareState, end: int) -> ShareState:
         """Drop the delivery states at offset ``end`` and above; store and return what remains.
