@@ -306,7 +306,7 @@ class Assembly:
         note_change: Callable[..., None],
     ) -> tuple[ReplicaManager, CapacityGuard]:
         config, clock, loop = self.config, self.clock, asyncio.get_running_loop()
-        topic_configs = TopicConfigs(config, override_store)
+        topic_configs = TopicConfigs(config, override_store, self.world.disk)
         await logs.start(topic_configs.get)
         topic_configs.protect_unknown(logs, topics)  # before the tasks of ``logs`` first run
         purgatory = Purgatory(clock, loop)

@@ -14,6 +14,7 @@ from kavka.broker.requests.conversions import Conversions
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.dispatch import Dispatcher, client_versions, features, has_topic_ids
 from kavka.broker.statistics.counters import ApiCounter
+from kavka.broker.synced_topics import SyncedTopics
 from kavka.broker.transactions.verification import TransactionVerifier
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.replication.membership import registration
@@ -70,6 +71,7 @@ class Broker:
         "_group_configs",
         "_share_persister",
         "advertised_endpoints",
+        "any_synced",
         "api_versions_bodies",
         "apis",
         "authentication",
@@ -195,6 +197,8 @@ class Broker:
         self.quotas: Quotas | None = None  # None if no quota is set
         quota_manager.publish_to(self._set_quotas)
 
+        spawn = partial(run_in_background, self)
+        self.any_synced = SyncedTopics(config, disk, override_store, metadata, spawn).any_synced
         self.groups_on_demand = OnDemandCoordinator(self._create_groups)
         self.transactions_on_demand = OnDemandCoordinator(self._create_transactions)
         self.share_state_on_demand = OnDemandCoordinator(self._create_share_coordinator)
@@ -314,6 +318,7 @@ class Broker:
             metadata=self.metadata,
             group_config=self.group_configs.get,
             share_services=self._create_share_services,
+            any_synced=self.any_synced,
         )
 
     def _create_share_services(self) -> "ShareServices":
@@ -340,7 +345,8 @@ class Broker:
             metadata=self.metadata,
             peers=self.peers,
             new_producer_id=self.producer_ids.next,
-            offsets_ended=self.groups.offsets.end_transaction,
+            offsets=self.groups.offsets,
+            any_synced=self.any_synced,
             keep=partial(run_in_background, self),
         )
 

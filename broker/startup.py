@@ -13,13 +13,13 @@
 8. Serve clients, once the controller has sent the metadata and the replicas are open.
 
 A standalone broker has no ZooKeeper and no other replicas. It too handles a loss before it erases
-the evidence, and registers afterwards.
+the evidence. After a power loss, that includes lowering the committed offsets of lost records.
 """
 
 import asyncio
 import contextlib
 import os
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -30,7 +30,7 @@ from kavka.broker.inheritance.service import InheritedSettings
 from kavka.broker.observer import noting_traffic
 from kavka.broker.topic_configs import TopicConfigs
 from kavka.config.volumes import STORE_FILE, main_directory, store_directories
-from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC
+from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.inbox.controller_inbox import DeletionSyncChannel
@@ -148,10 +148,21 @@ class Startup:
         # (KIP-320) and share partitions tell them apart.
         await leave_isrs(broker.store, broker.node_id, directories.loss, topics)
         await self._report_losses(broker, topics)
-        await directories.clear_data_loss()
+        has_lost_power = directories.lost_unsynced_writes
+        # The logs that a replaced disk lacks may be intact, on a disk that is not mounted.
+        has_new_disk = any(each.is_replaced for each in directories)
+        found = {each.topic_partition for each in broker.logs} if has_new_disk else None
+        if has_lost_power:
+            await directories.forget_lost_records()
+        else:
+            await directories.clear_data_loss()
         await self._save_overrides()
         await registration.register(broker.store, broker.node_id, current(), broker.clock.wall_ms())
         await broker.controller.start()
+        if has_lost_power:
+            await inbox.settled()
+            if await _lower_offsets(broker, found):
+                await directories.clear_data_loss()
         await _start_coordinators(broker, inbox)
         self._teardown.push_async_callback(_stop_serving, broker)
         self._listen(broker)
@@ -203,7 +214,7 @@ class Startup:
 
     async def _report_losses(self, broker: Broker, topics: Mapping[str, TopicNode | None]) -> None:
         """Report the partitions that may have lost records, now and in later elections."""
-        configs = TopicConfigs(self._config, broker.override_store)
+        configs = TopicConfigs(self._config, broker.override_store, broker.disk)
         log_ends = await find_incomplete_logs(
             broker.store, broker.node_id, broker.logs, topics, configs.get
         )
@@ -222,6 +233,21 @@ async def _require_finished_recovery(store: MetadataStore) -> None:
     """Raise LogDirectoryError if a standalone broker's metadata is only partly rebuilt."""
     if await store.exists(znodes.RECOVERY):
         raise LogDirectoryError(f"{_RECOVER} has not finished: run it again")
+
+
+async def _lower_offsets(broker: Broker, only: Container[TopicPartition] | None) -> bool:
+    """Lower committed offsets to the ends of the online logs; return whether that is on disk."""
+    groups = broker.groups_on_demand.if_created
+    if groups is None:
+        return True
+    from kavka.broker.groups.lost_offsets import lower_offsets
+
+    ends = {
+        each.topic_partition: each.log.log_end_offset
+        for each in broker.replicas
+        if each.log.offline is None and (only is None or each.topic_partition in only)
+    }
+    return await lower_offsets(groups, broker.replicas, ends)
 
 
 async def _start_coordinators(broker: Broker, inbox: DeletionSyncChannel) -> None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.broker.coordination import internal_topics
 from kavka.config import topic as topic_settings
 from kavka.config.option import ConfigError
+from kavka.protocol.topics import SCHEMAS_TOPIC
 from kavka.replication.controller.override_store import Unreadable
 from kavka.replication.metadata import is_same_topic
 from kavka.runtime.loggers import get_logger
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.replication.znodes import TopicNode
+    from kavka.storage.fs import FileSystem
     from kavka.storage.log.log import Log
 
 log = get_logger("kavka.server")
@@ -27,13 +29,16 @@ _NO_POLICY: Final = {"cleanup.policy": ""}  # no retention, compaction or capaci
 class TopicConfigs:
     """The configs of topics: their stored overrides on top of the broker's defaults."""
 
-    def __init__(self, config: "BrokerConfig", store: "OverrideStore") -> None:
+    def __init__(self, config: "BrokerConfig", store: "OverrideStore", disk: "FileSystem") -> None:
+        self._disk = disk
         self._config = config
         self._store = store
 
     def get(self, topic: str) -> "TopicConfig":
         """Return the effective config of ``topic``."""
         overrides, fixed = self._store.topic_overrides(topic), internal_topics.fixed_configs(topic)
+        if topic == SCHEMAS_TOPIC and self._disk.is_persistent:
+            fixed = {"flush.messages": "1"}  # any topic's records may rely on a schema
         if isinstance(overrides, Unreadable):  # the policy is unknown, as below
             overrides = _NO_POLICY
         try:

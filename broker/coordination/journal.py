@@ -17,6 +17,7 @@ from kavka.protocol.records.batch import (
     NO_PRODUCER_ID,
     NO_SEQUENCE,
     build_batch,
+    set_sync_flag,
 )
 from kavka.protocol.records.record import Header, Record
 from kavka.runtime.clock import Clock
@@ -58,6 +59,7 @@ class Journal:
         apply: Callable[[int], None] | None = None,
         producer: TransactionalProducer | None = None,
         acks_all: bool = True,
+        sync: bool = False,
     ) -> None:
         """Append ``records`` as one batch, and call ``respond`` once the batch is replicated.
 
@@ -67,6 +69,9 @@ class Journal:
 
         With a ``producer``, the records are part of that producer's transaction and take effect
         with the commit marker. ``subject`` is the group id or transactional id, for log messages.
+
+        With ``sync``, the batch counts as replicated only once all in-sync replicas have flushed
+        it, and with it all earlier records of the partition.
         """
 
         def done(code: ErrorCode) -> None:
@@ -77,7 +82,10 @@ class Journal:
             respond(code)
 
         try:
-            first = self._log.append(partition, self._batch(records, producer))
+            batch = self._batch(records, producer)
+            if sync:
+                set_sync_flag(batch)
+            first = self._log.append(partition, batch)
         except KafkaError as error:
             self._warn(partition, subject, error)
             respond(error.code)

@@ -234,7 +234,9 @@ class GroupCleanup:
         for owned in self._registry.partitions():
             if not owned.deletions.keys().isdisjoint(gone):
                 for batch in batches:
-                    self._journal.write(owned.index, batch, _ignore_result, subject=subject)
+                    self._journal.write(
+                        owned.index, batch, _ignore_result, subject=subject, sync=True
+                    )
 
     def on_loaded(self, owned: GroupPartition) -> None:
         """Delete the offsets of topics that were deleted before ``owned`` finished loading."""
@@ -355,6 +357,7 @@ class GroupCleanup:
                 respond,
                 subject=batch[0].group.group_id,
                 apply=partial(self._forget, batch),
+                sync=True,  # an offset that returned could make its group skip records
             )
         else:
             self._forget(batch)

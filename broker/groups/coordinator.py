@@ -45,6 +45,7 @@ from kavka.broker.groups.offset_manager import OffsetManager
 from kavka.broker.groups.rebalance_history import RebalanceEvent, RebalanceMember
 from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.settings import ConsumerGroupSettings, GroupSettings
+from kavka.broker.synced_topics import AnySynced, none_synced
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.consumer_protocol import CONSUMER_PROTOCOL
@@ -104,6 +105,7 @@ class GroupCoordinator:
         topics: TopicSource | None = None,
         consumer_settings: ConsumerGroupSettings | None = None,
         share_services: "Callable[[], ShareServices] | None" = None,
+        any_synced: AnySynced = none_synced,
     ) -> None:
         self._share_services = share_services
         self._clock = clock
@@ -137,7 +139,9 @@ class GroupCoordinator:
         self.cleanup = GroupCleanup(
             self.registry, self._journal, clock, call_later, self._forget_shared
         )
-        self.offsets = OffsetManager(self.registry, self._journal, topics, self.cleanup.purge_group)
+        self.offsets = OffsetManager(
+            self.registry, self._journal, topics, self.cleanup.purge_group, any_synced
+        )
         self._unloaded = WorkQueue(call_later)
         self.consumers = ConsumerGroupManager(
             self.registry,
@@ -172,6 +176,7 @@ class GroupCoordinator:
         metadata: "MetadataCache",
         group_config: "Callable[[str], GroupConfig]",
         share_services: "Callable[[], ShareServices] | None" = None,
+        any_synced: AnySynced = none_synced,
     ) -> "GroupCoordinator":
         """Create a broker's group coordinator without starting it."""
         settings = GroupSettings.from_config(config)
@@ -190,6 +195,7 @@ class GroupCoordinator:
             topics=MetadataTopics(metadata, has_current_ids=not config.has_fixed_protocol),
             consumer_settings=ConsumerGroupSettings.from_config(config, group_config),
             share_services=share_services,
+            any_synced=any_synced,
         )
         metadata.on_partitions_deleted(coordinator.on_partitions_deleted)
         return coordinator

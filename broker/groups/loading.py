@@ -5,6 +5,7 @@ effect only when its commit marker is read. Whether it overrides another commit 
 position of the offset record, not on the position of the marker.
 """
 
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, TypeAlias
 
 from kavka.broker.coordination.ownership import OwnedPartition
@@ -162,6 +163,12 @@ class GroupPartition(OwnedPartition):
     def note_transaction(self, producer_id: int, group_id: str) -> None:
         """Record that a producer's open transaction contains offsets of this group."""
         self._in_transactions.setdefault(producer_id, set()).add(group_id)
+
+    def pending_in(self, producer_id: int) -> Iterator[TopicPartition]:
+        """Yield the partitions that have an offset in a producer's open transaction."""
+        for group_id in self._in_transactions.get(producer_id, ()):
+            if (group := self.groups.get(group_id)) is not None:
+                yield from group.offsets.pending_in(producer_id)
 
     def end_transaction(self, producer_id: int, committed: bool, marker_offset: int) -> None:
         """Commit or abort a producer's pending offsets for the marker at ``marker_offset``.

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from kavka.broker.coordination.journal import Journal, TransactionalProducer
+from kavka.broker.coordination.journal import Journal, KeyValueHeaders, TransactionalProducer
 from kavka.broker.coordination.state_log import commit_error
 from kavka.broker.groups import records
 from kavka.broker.groups.consumer.group import ConsumerGroup
@@ -11,6 +11,7 @@ from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.offsets.committed import LOG_END, CommittedOffset
+from kavka.broker.synced_topics import AnySynced
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -62,7 +63,9 @@ class OffsetManager:
         journal: Journal,
         topics: TopicSource,
         purge_group: Callable[[GroupPartition, AnyGroup], None],
+        any_synced: AnySynced,
     ) -> None:
+        self._any_synced = any_synced
         self._purge_group = purge_group
         self._topics = topics
         self._registry = registry
@@ -199,21 +202,25 @@ class OffsetManager:
         owned = self._registry.owner_of(group.group_id)
         if owned.deletions and any(partition in owned.deletions for partition, _ in offsets):
             self._purge_group(owned, group)
-        batch = [
-            (
-                records.offset_key(group.group_id, partition),
-                records.offset_value(value),
-                records.offset_headers(self._topics.id_of(partition.topic)),
-            )
-            for partition, value in offsets
-        ]
+        batch = [self._record(group, partition, value) for partition, value in offsets]
+        if producer is None:
+            # A lost forward commit repeats records. Losing any other could skip some.
+            is_forward = group.offsets.is_forward
+            sync = not all(is_forward(partition, value.offset) for partition, value in offsets)
+        else:
+            sync = self._any_synced(partition for partition, _ in offsets)
+        acks_all = (
+            producer is not None
+            or self._settings.commit_required_acks == ACKS_ALL
+            or (sync and self._any_synced(partition for partition, _ in offsets))
+        )
         placed: list[tuple[TopicPartition, CommittedOffset, int]] = []
 
         def apply(first: int) -> None:
             placed.extend((*offset, position) for position, offset in enumerate(offsets, first))
             if producer is None:
-                for partition, _, position in placed:
-                    group.offsets.begin(partition, position)
+                for partition, value, position in placed:
+                    group.offsets.begin(partition, position, value.offset)
             else:
                 # Register at append time: the marker's replication may be reported before ours.
                 self._note_transactional(group, producer, placed)
@@ -237,7 +244,36 @@ class OffsetManager:
             subject=group.group_id,
             apply=apply,
             producer=producer,
-            acks_all=producer is not None or self._settings.commit_required_acks == ACKS_ALL,
+            acks_all=acks_all,
+            sync=sync,
+        )
+
+    def _record(
+        self, group: AnyGroup, partition: TopicPartition, value: CommittedOffset
+    ) -> KeyValueHeaders:
+        return (
+            records.offset_key(group.group_id, partition),
+            records.offset_value(value),
+            records.offset_headers(self._topics.id_of(partition.topic)),
+        )
+
+    def rewrite(
+        self,
+        group: AnyGroup,
+        partition: TopicPartition,
+        value: CommittedOffset,
+        producer: TransactionalProducer | None,
+        done: Callable[[ErrorCode], None],
+    ) -> None:
+        """Correct a loaded offset. The new value is served even if it cannot be stored."""
+        group.offsets.replace(partition, value, None if producer is None else producer.producer_id)
+        self._journal.write(
+            self._registry.partition_of(group.group_id),
+            [self._record(group, partition, value)],
+            done,
+            subject=group.group_id,
+            producer=producer,
+            sync=True,
         )
 
     def _note_transactional(
@@ -289,6 +325,13 @@ class OffsetManager:
         if isinstance(group, ConsumerGroup):
             return group.may_fetch(member_id, epoch)
         return ErrorCode.NONE
+
+    def is_synced(self, partition: int, producer_id: int) -> bool:
+        """Return whether a producer's pending offsets may belong to a topic that syncs."""
+        owned = self._registry.partition(partition)
+        if owned is None or owned.loading or owned.failed:
+            return True
+        return self._any_synced(owned.pending_in(producer_id))
 
     def end_transaction(
         self, partition: int, producer_id: int, committed: bool, marker_offset: int = LOG_END

@@ -43,7 +43,14 @@ class ShareGroupStore:
         if self._registry.find_share(group.group_id) is not group:
             raise KafkaError(ErrorCode.NOT_COORDINATOR)
 
-    def write(self, group: ShareGroup, change: Change, done: Callable[[ErrorCode], None]) -> None:
+    def write(
+        self,
+        group: ShareGroup,
+        change: Change,
+        done: Callable[[ErrorCode], None],
+        *,
+        sync: bool = False,
+    ) -> None:
         """Append the records of ``change`` to ``__consumer_offsets`` and apply them to the group.
 
         ``done`` is called once these records and all earlier records are replicated. If the append
@@ -70,13 +77,14 @@ class ShareGroupStore:
 
         if change.records:
             batch = [stored.encode(*record) for record in change.records]
-            self._journal.write(partition, batch, respond, subject=group_id, apply=apply)
+            self._journal.write(partition, batch, respond, subject=group_id, apply=apply, sync=sync)
         else:
             self._journal.when_all_replicated(partition, respond)
 
     async def commit(self, group: ShareGroup, change: Change) -> None:
-        """Write and apply the records of ``change``, and wait until they are replicated.
+        """Write and apply the records of ``change``, and wait until they are flushed.
 
+        A group that lost the list of its initialized partitions would reset their start offsets.
         Raises KafkaError if the write fails or the group is unloaded meanwhile.
         """
         written: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
@@ -85,7 +93,7 @@ class ShareGroupStore:
             if not written.cancelled():
                 written.set_result(code)
 
-        self.write(group, change, done)
+        self.write(group, change, done, sync=True)
         if (code := await written) is not ErrorCode.NONE:
             raise KafkaError(code)
         if not change.removes_group:

@@ -132,7 +132,7 @@ def _commit(
         (records.offset_key(group_id, partition), records.offset_value(value))
         for partition, value in offsets
     ]
-    journal.write(home.index, batch, keep_waiting, subject=group_id, apply=apply)
+    journal.write(home.index, batch, keep_waiting, subject=group_id, apply=apply, sync=True)
 
 
 def _delete(

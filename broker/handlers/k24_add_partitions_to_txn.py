@@ -131,8 +131,13 @@ class _Batch:
             partitions = _partitions(transaction.topics)
             identity = ProducerIdentity(transaction.producer_id, transaction.producer_epoch)
             errors = _unknown_partitions(broker, partitions)
+            stored = partial(self._stored, index, partitions)
             if errors:
                 self._done(index, _none_attempted(partitions, errors))
+            elif transaction.verify_only and transaction.sync:
+                broker.transactions.verify_and_sync(
+                    transaction.transactional_id, identity, partitions, stored
+                )
             elif transaction.verify_only:
                 codes = broker.transactions.verify(
                     transaction.transactional_id, identity, partitions
@@ -143,8 +148,9 @@ class _Batch:
                     transaction.transactional_id,
                     identity,
                     partitions,
-                    partial(self._stored, index, partitions),
+                    stored,
                     transaction_v2=True,
+                    sync=transaction.sync,
                 )
 
     def _stored(self, index: int, partitions: Iterable[TopicPartition], code: ErrorCode) -> None:

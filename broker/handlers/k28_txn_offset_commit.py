@@ -16,7 +16,7 @@ Versions:
   STALE_MEMBER_EPOCH instead of ILLEGAL_GENERATION (KIP-1319).
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from kavka.broker.coordination.journal import TransactionalProducer
@@ -126,6 +126,9 @@ def _verify_transaction(
 
     From v5 on, the partition is added to the transaction instead (KIP-890). The callback runs
     immediately if no request to the transaction coordinator is needed.
+
+    That coordinator never sees the topics of the offsets. If one syncs, it is told to flush the
+    transaction, because synced offsets of a transaction that it has lost would stay pending.
     """
     if broker.groups.registry.status(body.group_id) is not ErrorCode.NONE:
         callback(ErrorCode.NONE)  # the commit reports the coordinator's error itself
@@ -135,7 +138,8 @@ def _verify_transaction(
     )
     partition = broker.replicas.find(*target)
     identity = ProducerIdentity(body.producer_id, body.producer_epoch)
-    if partition is None or partition.log.producers.is_in_transaction(*identity):
+    sync = broker.any_synced(_partitions(body))
+    if partition is None or (not sync and partition.log.producers.is_in_transaction(*identity)):
         callback(ErrorCode.NONE)
         return
     add = version >= _FIRST_WITH_ADDING
@@ -146,7 +150,7 @@ def _verify_transaction(
             commit_error(producer_error(code, knows_abortable=knows_abortable, transaction_v2=add))
         )
 
-    if not add:
+    if not add and not sync:
         codes = broker.transaction_verifier.verify_now(body.transactional_id, identity, (target,))
         if codes is not None:
             verified(codes[target])
@@ -154,11 +158,17 @@ def _verify_transaction(
 
     async def query_coordinator() -> None:
         codes = await broker.transaction_verifier.verify(
-            body.transactional_id, identity, (partition,), add=add
+            body.transactional_id, identity, (partition,), add=add, sync=sync
         )
         verified(codes[target])
 
     run_in_background(broker, query_coordinator())
+
+
+def _partitions(body: TxnOffsetCommitRequest) -> Iterator[TopicPartition]:
+    for topic in body.topics:
+        for requested in topic.partitions:
+            yield TopicPartition(topic.name, requested.partition_index)
 
 
 def _code(code: ErrorCode, version: int) -> ErrorCode:
@@ -188,9 +198,4 @@ def _response(body: TxnOffsetCommitRequest, results: PartitionErrors) -> TxnOffs
 
 
 def error_response(code: ErrorCode, body: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse:
-    partitions = (
-        TopicPartition(topic.name, requested.partition_index)
-        for topic in body.topics
-        for requested in topic.partitions
-    )
-    return _response(body, dict.fromkeys(partitions, code))
+    return _response(body, dict.fromkeys(_partitions(body), code))

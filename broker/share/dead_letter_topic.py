@@ -12,6 +12,7 @@ from kavka.broker.requests.request import RequestServices
 from kavka.config.dead_letters import NOT_ENABLED, NOT_ENCRYPTED
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30015_append_dead_letters import AppendDeadLettersRequest
+from kavka.protocol.records.batch import read_header, set_sync_flag
 from kavka.protocol.records.convert import convert_append
 from kavka.protocol.records.validate import validate
 from kavka.replication.partitions.partition import ACKS_ALL, Partition
@@ -39,7 +40,12 @@ async def append_dead_letters(broker: AppendServices, request: AppendDeadLetters
     if validated.needs_conversion:
         validated = await broker.conversions.run(partial(convert_append, *arguments))
     partition = _accepting(broker, request)  # it may have changed during the conversion
-    end_offset = broker.replicas.append(partition, validated.batches, ACKS_ALL).last_offset + 1
+    batches = validated.batches
+    if request.sync:
+        for _, batch in batches:
+            set_sync_flag(batch)
+        batches = [(read_header(batch), batch) for _, batch in batches]
+    end_offset = broker.replicas.append(partition, batches, ACKS_ALL).last_offset + 1
     replicated: asyncio.Future[ErrorCode] = broker.loop.create_future()
     broker.replicas.when_replicated(
         request.topic,

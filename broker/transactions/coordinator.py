@@ -10,7 +10,7 @@ All methods run on the event loop and never block.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -19,6 +19,7 @@ from kavka.broker.coordination.ownership import Offload, PartitionOwnership, par
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
 from kavka.broker.coordination.timers import CallLater, call_later_on, offload_from
 from kavka.broker.coordination.work_queue import WorkQueue
+from kavka.broker.synced_topics import AnySynced, none_synced
 from kavka.broker.transactions import records
 from kavka.broker.transactions.expiration import TransactionExpiration
 from kavka.broker.transactions.loading import TransactionPartition, TransactionReplay
@@ -29,7 +30,7 @@ from kavka.broker.transactions.marker_sender import (
     MarkerChannel,
     MarkerSender,
 )
-from kavka.broker.transactions.marker_writer import MarkerWriter, OffsetsEnded, TxnMarker
+from kavka.broker.transactions.marker_writer import MarkerWriter, TransactionalOffsets, TxnMarker
 from kavka.broker.transactions.model import (
     BY_LABEL,
     ProducerIdentity,
@@ -96,8 +97,10 @@ class TransactionCoordinator:
         partition_count: Callable[[], int],
         keep: Callable[[Coroutine[Any, Any, None]], None],
         marker_writer: MarkerWriter | None = None,
+        any_synced: AnySynced = none_synced,
     ) -> None:
         self.settings = settings
+        self._any_synced = any_synced
         self.marker_writer = marker_writer  # for partitions led here; None if there are no replicas
         self._new_producer_id = new_producer_id
         self._clock = clock
@@ -134,19 +137,17 @@ class TransactionCoordinator:
         metadata: "MetadataCache",
         peers: "Peers | None",
         new_producer_id: Callable[[], Awaitable[int]],
-        offsets_ended: OffsetsEnded,
+        offsets: TransactionalOffsets,
+        any_synced: AnySynced,
         keep: Callable[[Coroutine[Any, Any, None]], None],
     ) -> "TransactionCoordinator":
-        """Create a broker's transaction coordinator without starting it.
-
-        ``offsets_ended`` notifies the group coordinator of markers in ``__consumer_offsets``.
-        """
+        """Create a broker's transaction coordinator without starting it."""
         settings = TransactionSettings.from_config(config)
 
         def partition_count() -> int:
             return metadata.hashed_partitions(TRANSACTION_STATE_TOPIC) or settings.state_partitions
 
-        writer = MarkerWriter(replicas, clock, offsets_ended, settings.request_timeout_ms)
+        writer = MarkerWriter(replicas, clock, offsets, settings.request_timeout_ms)
         return cls(
             settings,
             ReplicaStateLog(replicas, TRANSACTION_STATE_TOPIC),
@@ -159,6 +160,7 @@ class TransactionCoordinator:
             partition_count,
             keep,
             writer,
+            any_synced,
         )
 
     def start(self) -> None:
@@ -339,28 +341,46 @@ class TransactionCoordinator:
         self,
         transactional_id: str,
         identity: ProducerIdentity,
-        partitions: Iterable[TopicPartition],
+        partitions: Collection[TopicPartition],
         done: Callable[[ErrorCode], None],
         *,
         transaction_v2: bool = False,
+        sync: bool = False,
     ) -> None:
         """Handle AddPartitionsToTxn, and call ``done`` with the resulting error code.
 
         If the transaction changes, ``done`` is called once the change is replicated. Set
-        ``transaction_v2`` if the producer uses transaction version 2 (KIP-890).
+        ``transaction_v2`` if the producer uses transaction version 2 (KIP-890), and ``sync`` if it
+        commits offsets of a topic that syncs.
         """
         error, owned, transaction = self._find(transactional_id)
         if owned is None or transaction is None:
             done(error or ErrorCode.INVALID_PRODUCER_ID_MAPPING)
             return
-        now_ms = self._clock.wall_ms()
-        self.run(
-            owned,
-            transaction,
-            transaction.add_partitions(
-                identity, partitions, _error_only(done), now_ms, transaction_v2=transaction_v2
-            ),
+        effects = transaction.add_partitions(
+            identity,
+            partitions,
+            _error_only(done),
+            self._clock.wall_ms(),
+            transaction_v2=transaction_v2,
+            sync=sync or self._any_synced(partitions),
         )
+        self.run(owned, transaction, effects)
+
+    def verify_and_sync(
+        self,
+        transactional_id: str,
+        identity: ProducerIdentity,
+        partitions: Collection[TopicPartition],
+        done: Callable[[ErrorCode], None],
+    ) -> None:
+        """Verify the partitions, and call ``done`` once the transaction's state is flushed."""
+        codes = self.verify(transactional_id, identity, partitions)
+        error = next(filter(None, codes.values()), ErrorCode.NONE)
+        if error or not partitions:
+            done(error)
+        else:
+            self.add_partitions(transactional_id, identity, partitions, done, sync=True)
 
     def end(
         self,
@@ -504,9 +524,15 @@ class TransactionCoordinator:
         self, owned: TransactionPartition, transaction: Transaction, image: TransactionImage
     ) -> None:
         transactional_id = transaction.transactional_id
-        record = (records.transaction_key(transactional_id), records.transaction_value(image))
+        record = (
+            records.transaction_key(transactional_id),
+            records.transaction_value(image),
+            records.transaction_headers(image),
+        )
         stored = partial(self._stored, owned, transaction)
-        self._journal.write(owned.index, [record], stored, subject=transactional_id)
+        self._journal.write(
+            owned.index, [record], stored, subject=transactional_id, sync=image.needs_sync
+        )
 
     def _stored(
         self, owned: TransactionPartition, transaction: Transaction, code: ErrorCode

@@ -26,7 +26,7 @@ class TransactionReplay(StateReplay):
         elif value is None:
             self.transactions.discard(transactional_id)
         else:
-            self.transactions.put(Transaction(transactional_id, records.read_value(value)))
+            self.transactions.put(Transaction(transactional_id, records.read_image(value, headers)))
 
 
 class TransactionPartition(OwnedPartition):

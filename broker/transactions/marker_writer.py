@@ -1,10 +1,11 @@
 """The partition leader's side of WriteTxnMarkers: appending transaction markers to the log."""
 
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 from kavka.broker.transactions.model import TRANSACTION_V2
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import set_sync_flag
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.runtime.clock import Clock
@@ -14,12 +15,17 @@ if TYPE_CHECKING:
 
 MarkerResults: TypeAlias = Mapping[TopicPartition, ErrorCode]
 
-OffsetsEnded: TypeAlias = Callable[[int, int, bool, int], None]
-"""Callback that tells the group coordinator about a marker in ``__consumer_offsets``.
 
-Its arguments are the partition, the producer id, whether the transaction was committed, and the
-marker's offset.
-"""
+class TransactionalOffsets(Protocol):
+    """The group coordinator's part in the markers of ``__consumer_offsets``."""
+
+    def is_synced(self, partition: int, producer_id: int) -> bool:
+        """Return whether a producer's pending offsets may belong to a topic that syncs."""
+
+    def end_transaction(
+        self, partition: int, producer_id: int, committed: bool, marker_offset: int
+    ) -> None:
+        """Commit or abort a producer's pending offsets."""
 
 
 class TxnMarker(NamedTuple):
@@ -33,21 +39,18 @@ class TxnMarker(NamedTuple):
 
 
 class MarkerWriter:
-    """Writer of transaction markers to the partitions that this broker leads.
-
-    ``offsets_ended`` notifies the group coordinator of markers in ``__consumer_offsets``.
-    """
+    """Writer of transaction markers to the partitions that this broker leads."""
 
     def __init__(
         self,
         replicas: "ReplicaManager",
         clock: Clock,
-        offsets_ended: OffsetsEnded,
+        offsets: TransactionalOffsets,
         timeout_ms: int,
     ) -> None:
         self._replicas = replicas
         self._clock = clock
-        self._offsets_ended = offsets_ended
+        self._offsets = offsets
         self._timeout_ms = timeout_ms
 
     def write(
@@ -82,7 +85,7 @@ class MarkerWriter:
         record_result: Callable[[TopicPartition, ErrorCode], None],
     ) -> None:
         topic, index = target
-        batch = build_end_txn_marker(
+        encoded = build_end_txn_marker(
             EndTxnMarker(
                 ControlType.COMMIT if marker.committed else ControlType.ABORT,
                 marker.coordinator_epoch,
@@ -91,6 +94,9 @@ class MarkerWriter:
             producer_epoch=marker.producer_epoch,
             timestamp=self._clock.wall_ms(),
         )
+        batch = bytearray(encoded)
+        if topic == GROUP_METADATA_TOPIC and self._offsets.is_synced(index, marker.producer_id):
+            set_sync_flag(batch)
 
         try:
             if marker.transaction_version >= TRANSACTION_V2:
@@ -98,14 +104,14 @@ class MarkerWriter:
                 partition.require_leader()
                 producers = partition.log.producers
                 producers.check_bumped_marker(marker.producer_id, marker.producer_epoch)
-            offset = self._replicas.append_internal(topic, index, bytearray(batch)).last_offset
+            offset = self._replicas.append_internal(topic, index, batch).last_offset
         except KafkaError as error:
             record_result(target, error.code)
             return
 
         def replicated(code: ErrorCode) -> None:
             if code is ErrorCode.NONE and topic == GROUP_METADATA_TOPIC:
-                self._offsets_ended(index, marker.producer_id, marker.committed, offset)
+                self._offsets.end_transaction(index, marker.producer_id, marker.committed, offset)
             record_result(target, code)
 
         self._replicas.when_replicated(topic, index, offset + 1, self._timeout_ms, replicated)

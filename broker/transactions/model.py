@@ -114,6 +114,16 @@ class TransactionImage(NamedTuple):
     """
     client_version: int = 0
     """The transaction version of the current or last transaction: 2 or 0."""
+    is_synced: bool = False
+    """Whether the current or last transaction has records or offsets of a topic that syncs."""
+
+    @property
+    def needs_sync(self) -> bool:
+        """Whether this image must be on disk before it takes effect."""
+        if self.state in (TransactionState.COMPLETE_COMMIT, TransactionState.COMPLETE_ABORT):
+            return False  # after its loss, the markers are merely written again
+        # An image without partitions begins an epoch, which may be used for any topic.
+        return self.is_synced or not self.partitions
 
     @property
     def identity(self) -> ProducerIdentity:

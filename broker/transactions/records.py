@@ -5,9 +5,11 @@ from collections.abc import Collection
 from kavka.broker.transactions.model import NO_PARTITIONS, TransactionImage, TransactionState
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import internal_topics as stored
+from kavka.protocol.records.record import Header, parse_headers
 from kavka.protocol.topics import TopicPartition
 
 _NEVER_STORED = (TransactionState.DEAD, TransactionState.PREPARE_EPOCH_FENCE)
+_SYNCED_HEADER: Header = ("synced", b"")
 
 
 def transaction_key(transactional_id: str) -> bytes:
@@ -75,6 +77,17 @@ def read_value(data: bytes) -> TransactionImage:
         value.next_producer_id,
         value.client_transaction_version,
     )
+
+
+def transaction_headers(image: TransactionImage) -> tuple[Header, ...]:
+    """Return the headers of an image's record, which hold what Kafka's value has no field for."""
+    return (_SYNCED_HEADER,) if image.is_synced else ()
+
+
+def read_image(value: bytes, headers: bytes) -> TransactionImage:
+    """Decode a record's value and headers. Raises KafkaError if they are invalid."""
+    image = read_value(value)
+    return image._replace(is_synced=True) if _SYNCED_HEADER in parse_headers(headers) else image
 
 
 def by_topic(partitions: Collection[TopicPartition]) -> dict[str, list[int]]:

@@ -263,11 +263,13 @@ class Transaction:
         now_ms: int,
         *,
         transaction_v2: bool = False,
+        sync: bool = False,
     ) -> list[TransactionEffect]:
         """Handle AddPartitionsToTxn and AddOffsetsToTxn.
 
         ``transaction_v2`` is set if a partition leader sends the request on behalf of a producer
-        that uses transaction version 2 (KIP-890).
+        that uses transaction version 2 (KIP-890). With ``sync``, the transaction's state is flushed
+        from this change on.
         """
         error = ErrorCode.CONCURRENT_TRANSACTIONS if self.busy else self._check_identity(identity)
         if error is not ErrorCode.NONE:
@@ -275,9 +277,12 @@ class Transaction:
         current = self.current
         added = frozenset(partitions)
         if current.state is TransactionState.ONGOING:
-            if added <= current.partitions:
+            is_synced = sync or current.is_synced
+            if added <= current.partitions and is_synced == current.is_synced:
                 return [RespondToProducer(callback, ProducerResult(ErrorCode.NONE))]
-            image = current._replace(partitions=current.partitions | added, updated_ms=now_ms)
+            image = current._replace(
+                partitions=current.partitions | added, updated_ms=now_ms, is_synced=is_synced
+            )
         else:
             image = current._replace(
                 state=TransactionState.ONGOING,
@@ -285,6 +290,7 @@ class Transaction:
                 start_ms=now_ms,
                 updated_ms=now_ms,
                 client_version=TRANSACTION_V2 if transaction_v2 else 0,
+                is_synced=sync,
             )
         return self._begin(image, callback, ProducerResult(ErrorCode.NONE), self._last)
 

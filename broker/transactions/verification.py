@@ -167,6 +167,7 @@ class TransactionVerifier:
         partitions: Iterable["Partition"],
         *,
         add: bool,
+        sync: bool = False,
     ) -> VerificationResults:
         """Verify that the partitions are in the transaction, or with ``add``, add them to it.
 
@@ -175,6 +176,8 @@ class TransactionVerifier:
 
         The transaction may also end while the coordinator is being queried. A partition that
         receives a marker for this producer during the query is therefore verified again.
+
+        With ``sync``, the coordinator also flushes the transaction's state, now and at its end.
         """
         by_name = {partition.topic_partition: partition for partition in partitions}
         found: VerificationResults = {}
@@ -186,13 +189,14 @@ class TransactionVerifier:
                     continue  # errors are final
                 marker = partition.log.producers.last_marker_offset(identity.producer_id)
                 code = verify_locally(partition, identity)
-                if code is not None:
+                must_request_sync = sync and code is ErrorCode.NONE and name not in verified_at
+                if code is not None and not must_request_sync:
                     found[name] = code
                 elif verified_at.get(name) != marker:
                     unknown[name] = marker
             if not unknown:
                 return found
-            found |= await self._query_with_retries(transactional_id, identity, unknown, add)
+            found |= await self._query_with_retries(transactional_id, identity, unknown, add, sync)
             verified_at |= unknown
 
     async def _query_with_retries(
@@ -201,6 +205,7 @@ class TransactionVerifier:
         identity: "ProducerIdentity",
         partitions: Collection[TopicPartition],
         add: bool,
+        sync: bool,
     ) -> VerificationResults:
         """Ask the transaction coordinator to verify the partitions, or with ``add``, to add them.
 
@@ -208,8 +213,8 @@ class TransactionVerifier:
         retried here, because the producer already has its EndTxn response and expects no error.
         """
         for _ in range(_ATTEMPTS):
-            codes = await self._query(transactional_id, identity, partitions, add)
-            if not add or ErrorCode.CONCURRENT_TRANSACTIONS not in codes.values():
+            codes = await self._query(transactional_id, identity, partitions, add, sync)
+            if not (add or sync) or ErrorCode.CONCURRENT_TRANSACTIONS not in codes.values():
                 break
             await asyncio.sleep(_RETRY_SECONDS)
         return codes
@@ -220,10 +225,11 @@ class TransactionVerifier:
         identity: "ProducerIdentity",
         partitions: Collection[TopicPartition],
         add: bool,
+        sync: bool,
     ) -> VerificationResults:
         if self._coordinator.status(transactional_id) is ErrorCode.NOT_COORDINATOR:
-            return await self._query_remote(transactional_id, identity, partitions, add)
-        if not add:
+            return await self._query_remote(transactional_id, identity, partitions, add, sync)
+        if not add and not sync:
             return self._coordinator.verify(transactional_id, identity, partitions)
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
@@ -231,9 +237,12 @@ class TransactionVerifier:
             if not future.done():
                 future.set_result(code)
 
-        self._coordinator.add_partitions(
-            transactional_id, identity, partitions, added, transaction_v2=True
-        )
+        if add:
+            self._coordinator.add_partitions(
+                transactional_id, identity, partitions, added, transaction_v2=True, sync=sync
+            )
+        else:
+            self._coordinator.verify_and_sync(transactional_id, identity, partitions, added)
         return dict.fromkeys(partitions, await future)
 
     async def _query_remote(
@@ -242,6 +251,7 @@ class TransactionVerifier:
         identity: "ProducerIdentity",
         partitions: Collection[TopicPartition],
         add: bool,
+        sync: bool,
     ) -> VerificationResults:
         if self._send_to_broker is None:
             return dict.fromkeys(partitions, ErrorCode.NONE)
@@ -250,7 +260,7 @@ class TransactionVerifier:
         if state is None or state.leader < 0:
             return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         response = await self._send_to_broker(
-            state.leader, _build_request(transactional_id, identity, partitions, add)
+            state.leader, _build_request(transactional_id, identity, partitions, add, sync)
         )
         found = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if response is None:
@@ -271,6 +281,7 @@ def _build_request(
     identity: "ProducerIdentity",
     partitions: Collection[TopicPartition],
     add: bool,
+    sync: bool,
 ) -> "AddPartitionsToTxnRequest":
     # Imported lazily, because a standalone broker never sends this request.
     from kavka.broker.transactions.records import by_topic
@@ -287,6 +298,7 @@ def _build_request(
                 producer_id=identity.producer_id,
                 producer_epoch=identity.epoch,
                 verify_only=not add,
+                sync=sync,
                 topics=[
                     AddPartitionsToTxnTopic(name=name, partitions=indexes)
                     for name, indexes in by_topic(partitions).items()

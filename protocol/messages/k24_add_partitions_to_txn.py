@@ -7,6 +7,9 @@ Versions:
 * v4: Sent only between brokers. A request can cover several transactions, and can verify that the
   partitions are in a transaction without adding them (KIP-890).
 * v5: The broker may return TRANSACTION_ABORTABLE (KIP-890).
+
+The tagged field ``sync`` is a Kavka extension. With it, a group coordinator says that the
+transaction commits offsets of a topic with synchronous flush, so that its state must be flushed.
 """
 
 from kavka.protocol.schema import Message, Struct, array, boolean, int16, int32, int64, string
@@ -23,6 +26,7 @@ class AddPartitionsToTxnTransaction(Struct):
     producer_epoch: int = int16()
     verify_only: bool = boolean()
     topics: list[AddPartitionsToTxnTopic] = array(AddPartitionsToTxnTopic)
+    sync: bool = boolean(since=4, tag=10_000)
 
 
 class AddPartitionsToTxnRequest(Message, key=24, versions=(0, 5), flexible=3):

@@ -9,6 +9,7 @@ class AppendDeadLettersRequest(Message, key=30_015, versions=(0, 0), flexible=0)
     needs_encryption: bool = boolean()  # the batch holds copies of an encrypted topic's records
     timeout_ms: int = int32()  # how long to wait for replication
     records: Buffer | None = record_data(nullable=True)
+    sync: bool = boolean(tag=0)  # flush the batch, because the records' topic syncs
 
 
 class AppendDeadLettersResponse(Message, key=30_015, versions=(0, 0), flexible=0):

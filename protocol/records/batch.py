@@ -47,6 +47,7 @@ TIMESTAMP_TYPE_MASK: Final = 0x08
 TRANSACTIONAL_MASK: Final = 0x10
 CONTROL_MASK: Final = 0x20
 DELETE_HORIZON_MASK: Final = 0x40  # KIP-534: first_timestamp is the delete horizon
+SYNC_MASK: Final = 0x4000  # Kavka's own, in a byte that Kafka and its clients ignore
 _DEFINED_ATTRIBUTES: Final = 0x7F  # Kafka drops the other bits when it rewrites a header
 
 CREATE_TIME: Final = 0
@@ -387,6 +388,13 @@ def _rewrite_header(
     _INT16.pack_into(buf, pos + CRC_START, attributes & _DEFINED_ATTRIBUTES)
     _INT64.pack_into(buf, pos + _MAX_TIMESTAMP_OFFSET, max_timestamp)
     _UINT32.pack_into(buf, pos + CRC_OFFSET, crc32c(memoryview(buf)[pos + CRC_START : pos + size]))
+
+
+def set_sync_flag(batch: WritableBuffer) -> None:
+    """Mark a batch as one that each replica must flush before it counts the batch as stored."""
+    (attributes,) = _INT16.unpack_from(batch, CRC_START)
+    _INT16.pack_into(batch, CRC_START, attributes | SYNC_MASK)
+    _UINT32.pack_into(batch, CRC_OFFSET, crc32c(memoryview(batch)[CRC_START:]))
 
 
 def set_log_append_time(buf: WritableBuffer, pos: int, size: int, now_ms: int) -> None:

@@ -147,9 +147,24 @@ class OverrideStore:
         """Return a topic's cached overrides, which are empty if it has none."""
         return self._topics.get(topic, _NO_OVERRIDES)
 
-    def is_topic_cached(self, topic: str) -> bool:
+    def is_topic_cached(self, topic: str, topic_id: bytes = ZERO_UUID) -> bool:
         """Return whether a topic's overrides are cached. Those of hosted topics always are."""
-        return topic in self._topic_ids
+        return topic in self._topic_ids and is_same_topic(topic_id, self._topic_ids[topic])
+
+    async def load_remote_topic(self, topic: str, current_id: Callable[[], bytes | None]) -> None:
+        """Read and cache the overrides of a topic that other brokers host. Raises StoreError.
+
+        ``current_id`` returns the topic's id in the metadata cache. That can lag behind the
+        controller's requests, so nothing that :meth:`load_topics` has cached is replaced.
+        """
+        topic_id = current_id()
+        if topic_id is None or topic in self._topic_ids:
+            return
+        await self._catch_up()
+        overrides = await self._read("topics", topic)
+        if current_id() == topic_id and topic not in self._topic_ids:
+            self._topic_ids[topic] = topic_id
+            self._topics[topic] = overrides
 
     async def load_topics(self, topic_ids: Mapping[str, bytes]) -> None:
         """Read and cache the overrides of these topics, unless they were read for the same id.

@@ -357,6 +357,7 @@ class FollowedPartitions:
                 if data.aborted_transactions:
                     records = self._store_epochs_first(state, records, data)
                 size = partition_log.append_as_follower(records, state.max_batch_epoch).size
+                partition.note_sync_flags(records)
                 if len(records) - size >= HEADER_SIZE and records[size + MAGIC_OFFSET] == 2:
                     self._confirm_epoch(state, read_header(records, size).leader_epoch)
             moved = partition.follow_high_watermark(data.high_watermark)

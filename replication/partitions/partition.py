@@ -8,8 +8,9 @@ Three offsets describe a replica, and ``high watermark <= durable end <= log end
 * The *log end* is the next offset to be written.
 * The *durable end* is the offset up to which this replica counts its records as stored. With the
   default ``flush.messages`` it equals the log end, because durability comes from replication. With
-  ``flush.messages=n`` it is at most ``n - 1`` records past the last flushed one. A follower reports
-  its durable end to the leader as its fetch offset.
+  ``flush.messages=n`` it is at most ``n - 1`` records past the last flushed one. It also stays
+  before an unflushed batch with the *sync flag*, which the broker sets on its own writes if other
+  logs rely on them. A follower reports its durable end to the leader as its fetch offset.
 * The *high watermark* is the smallest durable end in the ISR. Consumers read up to it, and
   ``acks=-1`` waits for it. It does not advance while the ISR is smaller than
   ``min.insync.replicas``, so replicas that leave the ISR then remain eligible leader replicas (see
@@ -21,8 +22,14 @@ from collections.abc import Container, Iterable, Sequence
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import AppendRules
-from kavka.protocol.records.batch import HeaderFields
-from kavka.protocol.topics import NO_LEADER, TopicPartition
+from kavka.protocol.records.batch import (
+    ATTRIBUTES,
+    SYNC_MASK,
+    HeaderFields,
+    header_fields,
+    iter_batches,
+)
+from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER, TopicPartition
 from kavka.replication.partitions.isr import (
     NEVER,
     Isr,
@@ -109,6 +116,7 @@ class Partition:
         "remotes",
         "repair",
         "replicas",
+        "sync_end",
         "topic",
         "topic_id",
         "traffic",
@@ -151,6 +159,7 @@ class Partition:
         """The followers, while this broker leads."""
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
+        self.sync_end = 0  # the log end offset after the last append with the sync flag
         self.repair = RepairState()
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
@@ -316,19 +325,38 @@ class Partition:
     def durable_end(self) -> int:
         """The offset up to which this replica's records count as safely stored.
 
-        Normally this is the log end offset. It is lower while ``flush.messages`` requires the
-        newest records to be flushed before they are acknowledged.
+        Normally this is the log end offset. It is lower while ``flush.messages`` or a sync flag
+        requires the newest records to be flushed before they are acknowledged.
         """
         log = self.log
+        if log.recovery_point < self.sync_end:
+            return log.recovery_point
         end = log.log_end_offset
         limit = log.recovery_point + (log.config.flush_messages or 1) - 1
         return end if end <= limit else limit
 
     @property
     def flush_due(self) -> bool:
-        """Whether at least ``flush.messages`` records are unflushed."""
+        """Whether at least ``flush.messages`` records, or any with the sync flag, are unflushed."""
         log = self.log
-        return log.log_end_offset - log.recovery_point >= (log.config.flush_messages or 1)
+        unflushed = log.log_end_offset - log.recovery_point
+        if log.recovery_point < self.sync_end:
+            return unflushed > 0  # a truncation may have removed the batch
+        return unflushed >= (log.config.flush_messages or 1)
+
+    def note_sync_flags(self, batches: memoryview) -> None:
+        """Require a flush if any of these batches, which were just appended, has the sync flag."""
+        log = self.log
+        # Elsewhere the flag is a client's, and must not override the topic's config.
+        is_written_by_broker = (
+            self.topic in INTERNAL_TOPICS or log.config.errors_deadletterqueue_group_enable
+        )
+        if not is_written_by_broker or not log.fs.is_persistent:
+            return
+        for position, _, magic in iter_batches(batches):
+            if magic == 2 and header_fields(batches, position)[ATTRIBUTES] & SYNC_MASK:
+                self.sync_end = log.log_end_offset
+                return
 
     def advance_high_watermark(self) -> bool:
         """Advance the leader's high watermark if possible; return whether it moved.
@@ -340,7 +368,10 @@ class Partition:
         if self.under_min_isr:
             return False
         log = self.log
-        end = log.log_end_offset if log.config.flush_messages == NEVER_SYNCED else self.durable_end
+        if log.config.flush_messages != NEVER_SYNCED or self.sync_end:
+            end = self.durable_end
+        else:
+            end = log.log_end_offset
         for remote in self._awaited:
             if remote.log_end_offset < end:
                 end = remote.log_end_offset
@@ -415,8 +446,12 @@ class Partition:
                 reason = "the producer's previous batch may be damaged, and awaits its repair"
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, reason) from error
             raise
+        if len(batches) == 1:  # as in all of the broker's own appends
+            header, batch = batches[0]
+            if header[ATTRIBUTES] & SYNC_MASK:
+                self.note_sync_flags(batch)
         if not self._awaited and not self.under_min_isr:  # otherwise followers must fetch first
-            if self._others or log.config.flush_messages != NEVER_SYNCED:
+            if self._others or log.config.flush_messages != NEVER_SYNCED or self.sync_end:
                 self.advance_high_watermark()
             else:
                 log.advance_high_watermark(log.log_end_offset)

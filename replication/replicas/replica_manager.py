@@ -237,7 +237,8 @@ class ReplicaManager:
             traffic.produces += len(batches)  # pipelined requests are appended in one call
             traffic.bytes_in += size
             traffic.messages_in += info.last_offset - info.first_offset + 1
-        if partition.log.config.flush_messages != NEVER_SYNCED and partition.flush_due:
+        may_flush = partition.log.config.flush_messages != NEVER_SYNCED or partition.sync_end
+        if may_flush and partition.flush_due:
             self._request_flush(partition)
         self.purgatory.notify(partition)
         return info
@@ -257,7 +258,7 @@ class ReplicaManager:
         traffic.produces += 1
         traffic.bytes_in += size
         traffic.messages_in += header[RECORDS_COUNT]
-        if log.config.flush_messages != NEVER_SYNCED:
+        if log.config.flush_messages != NEVER_SYNCED or partition.sync_end:
             partition.advance_high_watermark()
             if partition.flush_due:
                 self._request_flush(partition)

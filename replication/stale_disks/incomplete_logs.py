@@ -6,7 +6,7 @@ A quiet partition counts too after a power loss, because a lost tail leaves no t
 from collections.abc import Callable, Mapping
 
 from kavka.config.topic import TopicConfig
-from kavka.protocol.topics import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicPartition
+from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.stale_disks.unclean_start import replicas_of
 from kavka.replication.store.base import MetadataStore, NoNode
@@ -84,4 +84,4 @@ def _may_lack_records(
 
 def _is_synced(topic: str, config: TopicConfig) -> bool:
     """Return whether the records that must survive a power loss are synced when written."""
-    return config.flush_messages <= 1 or topic in INTERNAL_TOPICS or topic == SCHEMAS_TOPIC
+    return config.flush_messages <= 1 or topic in INTERNAL_TOPICS

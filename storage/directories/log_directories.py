@@ -194,6 +194,14 @@ class LogDirectories:
             return DataLoss.OUTDATED
         return DataLoss.TAIL
 
+    async def forget_lost_records(self) -> None:
+        """Remove lost records from the checkpoints, before new logs take the place of lost ones."""
+        for directory in self.online():
+            try:
+                await _rewrite(directory, directory.forget_lost_records())
+            except OSError as error:
+                self.failed(directory, error)
+
     async def clear_data_loss(self, generation: int | None = None) -> None:
         """Mark any data loss as handled, in the files of each online directory.
 
@@ -202,9 +210,9 @@ class LogDirectories:
         restored from a backup.
         """
         loop = asyncio.get_running_loop()
+        await self.forget_lost_records()
         for directory in self.online():
             try:
-                await _rewrite(directory, directory.forget_lost_records())
                 if generation is not None:
                     await loop.run_in_executor(None, directory.store_generation, generation)
                 await loop.run_in_executor(None, directory.store_boot_id, self._boot or b"")

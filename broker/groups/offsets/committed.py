@@ -7,7 +7,7 @@ later in the log always wins, even if its replication is reported first. The sta
 what a reload would produce.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from kavka.protocol.schema import ZERO_UUID
@@ -49,7 +49,7 @@ class GroupOffsets:
 
     def __init__(self) -> None:
         self._committed: dict[TopicPartition, _Entry] = {}
-        self._in_flight: dict[TopicPartition, set[int]] = {}
+        self._in_flight: dict[TopicPartition, dict[int, int]] = {}  # offsets by position
         self._transactional: dict[int, dict[TopicPartition, _Entry]] = {}
 
     # -- reading ----------------------------------------------------------------------------
@@ -76,6 +76,37 @@ class GroupOffsets:
         return partition in self._in_flight or any(
             partition in entries for entries in self._transactional.values()
         )
+
+    def commits(self, partition: TopicPartition) -> list[tuple[int | None, CommittedOffset]]:
+        """Return a partition's committed offset and its transactional ones, in log order.
+
+        Each comes with the id of the producer whose open transaction it belongs to, if any.
+        """
+        tables = ((None, self._committed), *self._transactional.items())
+        found = {owner: entries[partition] for owner, entries in tables if partition in entries}
+        in_order = sorted(found, key=lambda owner: found[owner].position)
+        return [(owner, found[owner].value) for owner in in_order]
+
+    def highest(self, partition: TopicPartition) -> int:
+        """Return the highest of a partition's committed and pending offsets, or -1."""
+        offsets = [value.offset for _, value in self.commits(partition)]
+        offsets += self._in_flight.get(partition, {}).values()
+        return max(offsets, default=-1)
+
+    def is_forward(self, partition: TopicPartition, offset: int) -> bool:
+        """Return whether a commit is neither the partition's first position nor a rewind."""
+        entry = self._committed.get(partition)
+        if entry is None:
+            return False
+        known = entry.value.offset
+        if known < 0 <= offset:  # clients take a negative offset for none
+            return False
+        may_have_pending = partition in self._in_flight or self._transactional
+        return offset >= (self.highest(partition) if may_have_pending else known)
+
+    def pending_in(self, producer_id: int) -> Iterable[TopicPartition]:
+        """Return the partitions that have an offset in a producer's open transaction."""
+        return self._transactional.get(producer_id, ())
 
     def partitions(self) -> set[TopicPartition]:
         """Return all partitions that have a committed or pending offset."""
@@ -107,9 +138,9 @@ class GroupOffsets:
 
     # -- non-transactional commits ----------------------------------------------------------
 
-    def begin(self, partition: TopicPartition, position: int) -> None:
+    def begin(self, partition: TopicPartition, position: int, offset: int) -> None:
         """Record that a commit was appended at ``position`` and is not replicated yet."""
-        self._in_flight.setdefault(partition, set()).add(position)
+        self._in_flight.setdefault(partition, {})[position] = offset
 
     def finish(self, partition: TopicPartition, position: int, value: CommittedOffset) -> None:
         """Make a commit visible now that its record at log offset ``position`` is replicated.
@@ -127,7 +158,7 @@ class GroupOffsets:
         positions = self._in_flight.get(partition)
         if positions is None or position not in positions:
             return False
-        positions.discard(position)
+        del positions[position]
         if not positions:
             del self._in_flight[partition]
         return True
@@ -140,6 +171,13 @@ class GroupOffsets:
         known = self._committed.get(partition)
         if known is None or known.position <= position:
             self._committed[partition] = _Entry(position, value)
+
+    def replace(
+        self, partition: TopicPartition, value: CommittedOffset, producer_id: int | None
+    ) -> None:
+        """Replace the value of one of :meth:`commits`."""
+        entries = self._committed if producer_id is None else self._transactional[producer_id]
+        entries[partition] = entries[partition]._replace(value=value)
 
     def remove(self, partition: TopicPartition) -> None:
         """Apply a tombstone: drop the partition's committed and pending offsets."""

@@ -25,7 +25,6 @@ from kavka.protocol.messages.k30015_append_dead_letters import (
     AppendDeadLettersRequest,
     AppendDeadLettersResponse,
 )
-from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.operations import NewTopic
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -96,7 +95,7 @@ class DeadLetterWriter:
                 if not due:
                     return letters[-1].offset
                 await self._require_topic(topic, is_secret)
-                return await self._send(group_id, source.topic_partition, topic, due, is_secret)
+                return await self._send(group_id, source, topic, due, is_secret)
         except KafkaError as error:
             raise KafkaError(error.code, f"cannot write to {topic}: {error}") from None
 
@@ -159,21 +158,25 @@ class DeadLetterWriter:
     async def _send(
         self,
         group_id: str,
-        source: TopicPartition,
+        source: Log,
         topic: str,
         letters: list[Letter],
         is_secret: bool,
     ) -> int:
         """Append as many of the letters as the topic takes at once; return the last's offset."""
         broker = self._broker
+        origin = source.topic_partition
         request = AppendDeadLettersRequest(
-            topic=topic, needs_encryption=is_secret, timeout_ms=_TIMEOUT_MS
+            topic=topic,
+            needs_encryption=is_secret,
+            timeout_ms=_TIMEOUT_MS,
+            sync=source.config.flush_messages <= 1,
         )
         while True:
-            encode = partial(dead_letters.encode, letters, group_id, source, broker.clock.wall_ms())
+            encode = partial(dead_letters.encode, letters, group_id, origin, broker.clock.wall_ms())
             request.records = await broker.conversions.run(encode)
             try:
-                await self._append(request, source.partition)
+                await self._append(request, origin.partition)
                 return letters[-1].offset
             except KafkaError as error:
                 if error.code not in _TOO_LARGE:

@@ -214,7 +214,7 @@ class ShareCoordinator:
         state = ShareState(request.state_epoch, UNKNOWN, request.start_offset, completed, ())
         snapshot_epoch = 0 if known is None else known.snapshot_epoch + 1
         stored = StoredState(encode_key_fields(*key), state, snapshot_epoch, now_ms)
-        self._store_snapshot(owned, key, stored, respond)
+        self._store_snapshot(owned, key, stored, respond, sync=True)
 
     def read(self, key: SharePartitionKey, request: ShareState, respond: Respond) -> None:
         """Pass the state to ``respond``, and store the leader epoch to fence older leaders."""
@@ -285,7 +285,7 @@ class ShareCoordinator:
         def apply(_: int) -> None:
             del owned.states[key]
 
-        self._store(owned, key, stored.tombstone(), apply, respond)
+        self._store(owned, key, stored.tombstone(), apply, respond, sync=True)
 
     async def archiving(self, group_ids: set[str]) -> list[SharePartitionKey]:
         """Return these groups' share partitions in which records wait for their dead letters."""
@@ -335,22 +335,32 @@ class ShareCoordinator:
         update: ShareState,
         respond: Respond,
     ) -> None:
+        # A lost acknowledgement repeats a record. A lost first position would skip some.
+        sync = stored.start_offset == UNKNOWN and update.start_offset != UNKNOWN
         if stored.updates < self._settings.updates_per_snapshot:
             record = stored.update_record(update)
-            self._store(owned, key, record, lambda _: stored.apply(update), respond)
+            self._store(owned, key, record, lambda _: stored.apply(update), respond, sync=sync)
             return
         successor = stored.successor(self._clock.wall_ms())
         successor.apply(update)
         successor.updates = 0
-        self._store_snapshot(owned, key, successor, respond)
+        self._store_snapshot(owned, key, successor, respond, sync=sync)
 
     def _store_snapshot(
-        self, owned: StatePartition, key: SharePartitionKey, stored: StoredState, respond: Respond
+        self,
+        owned: StatePartition,
+        key: SharePartitionKey,
+        stored: StoredState,
+        respond: Respond,
+        *,
+        sync: bool,
     ) -> None:
         def apply(_: int) -> None:
             owned.states[key] = stored
 
-        self._store(owned, key, stored.snapshot_record(stored.created_ms), apply, respond)
+        self._store(
+            owned, key, stored.snapshot_record(stored.created_ms), apply, respond, sync=sync
+        )
 
     def _store(
         self,
@@ -359,10 +369,14 @@ class ShareCoordinator:
         record: KeyValue,
         apply: Callable[[int], None],
         respond: Respond,
+        *,
+        sync: bool,
     ) -> None:
         self._pruner.record_written(owned)
         done = partial(_report, respond, None)
-        self._journal.write(owned.index, (record,), done, subject=key.group_id, apply=apply)
+        self._journal.write(
+            owned.index, (record,), done, subject=key.group_id, apply=apply, sync=sync
+        )
 
     def _respond_when_replicated(
         self, owned: StatePartition, result: ShareState | None, respond: Respond

@@ -151,7 +151,8 @@ class Pruner:
                 return
             self._work.add(self._step(owned, deleted_topics, start_offset, remaining))
 
-        self._journal.write(owned.index, records, replicated, subject="", apply=apply)
+        # Followers too must have the new snapshots on disk before they delete the old ones.
+        self._journal.write(owned.index, records, replicated, subject="", apply=apply, sync=True)
         batches = sum(len(each.batches) for each in successors.values() if each is not None)
         yield len(records) * RECORD_COST + batches
 

@@ -73,7 +73,7 @@ def kio_entity(cls: type[Message], folder: str, module: str, version: int) -> An
 
 
 def _standard_fields(cls: type[Struct]) -> list[Field]:
-    """Return the fields without Kavka's own SCRAM and Envelope tags, which are sent only if set."""
+    """Return the fields without Kavka's own tags, which are sent only if set."""
     return [field for field in cls.FIELDS if field.tag not in (554, 10_000)]
 
 

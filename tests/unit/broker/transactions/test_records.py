@@ -80,6 +80,7 @@ IMAGES = st.builds(
     st.integers(-1, 2**62),
     st.integers(-1, 2**62),
     st.sampled_from([0, 2]),
+    st.just(False),  # is_synced is a header, and no part of the value
 ).map(_storable)
 
 

@@ -1,0 +1,79 @@
+"""The lowering of committed offsets that have outlived their records in a power loss.
+
+New records reuse the offsets of the lost ones, so a consumer that started from such an offset would
+skip them. Only a standalone broker does this, at its start: it alone has all groups and all log
+ends at a moment when no client can write.
+"""
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kavka.broker.coordination.journal import TransactionalProducer
+from kavka.broker.groups.loading import AnyGroup
+from kavka.broker.groups.offsets.committed import NO_LEADER_EPOCH, CommittedOffset
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
+from kavka.runtime.loggers import get_logger
+
+if TYPE_CHECKING:
+    from kavka.broker.groups.coordinator import GroupCoordinator
+    from kavka.replication.replicas.replica_manager import ReplicaManager
+
+log = get_logger("kavka.groups")
+
+
+async def lower_offsets(
+    groups: "GroupCoordinator", replicas: "ReplicaManager", ends: Mapping[TopicPartition, int]
+) -> bool:
+    """Lower all offsets that lie beyond these log ends. Return whether that is on disk."""
+    await groups.loaded()
+    is_stored = True
+    for owned in groups.registry.partitions():
+        results: asyncio.Queue[ErrorCode] = asyncio.Queue()
+        writes = 0
+        producers = replicas.partitions_of(GROUP_METADATA_TOPIC)[owned.index].log.producers
+        for group in list(owned.groups.values()):
+            rewrite = partial(groups.offsets.rewrite, group, done=results.put_nowait)
+            for partition in sorted(group.offsets.partitions() - owned.stale_offsets(group)):
+                for producer_id, value in _lowered(group, partition, ends.get(partition)):
+                    producer = None
+                    if producer_id is not None:
+                        known = producers.get(producer_id)
+                        producer = TransactionalProducer(producer_id, known.epoch if known else 0)
+                    rewrite(partition, value, producer)
+                    writes += 1
+        for _ in range(writes):
+            is_stored &= await results.get() is ErrorCode.NONE
+    if not is_stored:
+        log.error(
+            "Failed to store the lowered offsets. Groups that do not commit before the next "
+            "restart may skip new records"
+        )
+    return is_stored
+
+
+def _lowered(
+    group: AnyGroup, partition: TopicPartition, end: int | None
+) -> Iterator[tuple[int | None, CommittedOffset]]:
+    """Yield a partition's commits, capped at ``end``, if any of them lies beyond it.
+
+    The later of two commits wins, so all are written again in their order.
+    """
+    highest = group.offsets.highest(partition)
+    if end is None or highest <= end:
+        return
+    log.warning(
+        "Lowered a committed offset whose records were lost group=%.128s partition=%s from=%d "
+        "to=%d",
+        group.group_id,
+        partition,
+        highest,
+        end,
+    )
+    for producer_id, value in group.offsets.commits(partition):
+        if value.offset > end:
+            yield producer_id, value._replace(offset=end, leader_epoch=NO_LEADER_EPOCH)
+        else:
+            yield producer_id, value
