@@ -22,6 +22,7 @@ PARTS = {
     "year": "year/",
     "alarms": "alarms/",
     "interruptions": "simulator/test_interruptions",
+    "blackouts": "simulator/test_blackouts",
     "simulator": "simulator/",
     "differential": "differential/",
     "clients": "clients/|copying/|fixture/",

@@ -93,6 +93,12 @@ class Inode:
         self.disk = self.content()
         self.sizes.clear()
 
+    def forget_unsynced(self) -> None:
+        """Make sure that the crash that follows keeps none of the unsynced writes."""
+        self.cache = bytearray(self.disk)
+        self.size = len(self.disk)
+        self.sizes.clear()
+
     def dirty_pages(self) -> list[int]:
         """Return the pages whose cached contents differ from the durable ones."""
         content, disk = self.content(), self.disk
@@ -149,6 +155,10 @@ class Directory:
 
     def sync(self) -> None:
         self.disk = dict(self.names)
+        self.changes.clear()
+
+    def forget_unsynced(self) -> None:
+        """Make sure that the crash that follows keeps none of the unsynced changes."""
         self.changes.clear()
 
     def survivor(

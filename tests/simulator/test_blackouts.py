@@ -1,0 +1,234 @@
+"""The guarantees hold when all brokers lose power, and cost asynchronous topics no fsync."""
+
+import errno
+import random
+
+import pytest
+
+from kavka.protocol.records import batch
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
+from tests.simulator.blackouts import client
+from tests.simulator.blackouts.applications import APPLICATIONS, Jobs, LostTail, Pipeline
+from tests.simulator.blackouts.cases import SHAPES, cases, prepared, run
+from tests.simulator.blackouts.client import SYNCED, TOPIC_RESOURCE, TransactionalProducer
+from tests.simulator.blackouts.site import Site
+
+pytestmark = pytest.mark.simulator
+
+MATRIX = [
+    (name, shape)
+    for name, application in APPLICATIONS.items()
+    for shape in SHAPES
+    if shape == "standalone" or application.func.holds_in_cluster
+]
+
+
+@pytest.mark.parametrize(("name", "shape"), [each for each in MATRIX if each[1] != "cluster"])
+def test_a_sample_of_the_matrix(name, shape):
+    for case in random.Random(0).sample([*cases(name, shape)], 8 if shape == "standalone" else 2):
+        run(case)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("name", "shape"), MATRIX)
+def test_the_whole_matrix(name, shape):
+    for case in cases(name, shape):
+        run(case)
+
+
+def restart(site, fate=None):
+    """Restart a standalone broker after a power loss with ``fate``, or else after a kill."""
+    if fate is None:
+        site.nodes[1].kill(power=False)
+    else:
+        site.cut_power(fate)
+    site.power_on()
+    site.wait_until_ready()
+
+
+# -- what is synced -----------------------------------------------------------------------------
+
+
+def synced_topics(site, work):
+    """Run ``work``, and return the topic of each segment sync on any broker."""
+    site.synced.clear()
+    site.run(work)
+    site.sleep(1)
+    return sorted(path.split("/")[2][:-2] for path in site.synced if path.endswith(".log"))
+
+
+async def transaction(producer, *outputs):
+    await producer.send_offset("input", 1)
+    for topic in outputs:
+        await producer.send(topic, b"output")
+    await producer.end(commit=True)
+
+
+def warm_pipeline(site, version, configs):
+    """Return a producer whose coordinators have read the configs of its topics."""
+    prepared(Pipeline(site, version, configs))
+    producer = TransactionalProducer(site, version)
+    site.run(producer.initialize())
+    synced_topics(site, transaction(producer, "left"))
+    return producer
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_transactions_sync_on_every_replica_but_only_while_their_topics_do(brokers, version):
+    site = Site(brokers, 0)
+    producer = warm_pipeline(site, version, {})
+    assert synced_topics(site, transaction(producer, "left")) == []
+    assert synced_topics(site, producer.commit("input", 2)) == []
+
+    synced_topics(site, producer.configure(TOPIC_RESOURCE, "input", SYNCED))
+    twice_each = sorted([GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC] * 2 * brokers)
+    assert synced_topics(site, transaction(producer)) == twice_each
+    assert synced_topics(site, producer.commit("input", 3)) == []
+
+    synced_topics(site, producer.configure(TOPIC_RESOURCE, "input", {"flush.messages": "1000"}))
+    assert synced_topics(site, transaction(producer)) == []
+
+
+def test_a_transaction_stays_synced_when_its_coordinator_restarts():
+    site = Site(1, 0)
+    producer = warm_pipeline(site, 1, SYNCED)
+    site.run(producer.send_offset("input", 2))
+    restart(site)
+    synced = synced_topics(site, producer.end(commit=True))
+    assert synced == [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC]
+
+
+@pytest.mark.parametrize(("configs", "expected"), [({}, []), (SYNCED, ["dlq.jobs"] * 3)])
+def test_a_dead_letter_syncs_if_its_record_does(configs, expected):
+    site = Site(3, 0)
+    jobs = prepared(Jobs(site, configs))
+    site.run(jobs.configure(TOPIC_RESOURCE, "dlq.jobs", {"compression.type": "gzip"}))
+    worker = site.run(jobs.start_worker("worker"))
+    site.run(jobs.submit(b"bad"))
+    assert synced_topics(site, worker.poll(jobs.process)) == expected
+    assert site.run(jobs.read("dlq.jobs")) == [b"bad"]
+
+
+def test_a_client_cannot_request_a_sync(monkeypatch):
+    def flagged(*arguments, **options):
+        built = bytearray(batch.build_batch(*arguments, **options))
+        batch.set_sync_flag(built)
+        return bytes(built)
+
+    site = Site(3, 0)
+    application = prepared(LostTail(site))
+    monkeypatch.setattr(client, "build_batch", flagged)
+    assert synced_topics(site, application.produce("input", b"record")) == []
+
+
+def test_a_broker_without_a_disk_syncs_nothing(monkeypatch):
+    monkeypatch.setattr("tests.support.power_loss_fs.PowerLossFileSystem.is_persistent", False)
+    site = Site(1, 0)
+    pipeline = prepared(Pipeline(site, 1, {}))
+    site.run(pipeline.create("_schemas", {}))
+    assert synced_topics(site, pipeline.work()) == []
+    assert synced_topics(site, pipeline.commit("input", 0)) == []
+    assert synced_topics(site, pipeline.produce("_schemas", b"schema")) == []
+
+
+# -- offsets that outlive their records ---------------------------------------------------------
+
+
+def with_unsynced_tail(**settings):
+    """Return a standalone broker whose group is at offset 4, although only 1 record is on disk."""
+    site = Site(1, 0, **settings)
+    application = prepared(LostTail(site))
+    site.run(application.produce("input", b"kept"))
+    site.write_back()
+    site.run(application.work())
+    return site, application
+
+
+def test_a_lowered_offset_stays_when_new_records_have_passed_the_old_one():
+    site, application = with_unsynced_tail()
+    restart(site, "coordinators")
+    for _ in range(5):
+        site.run(application.produce("input", b"new"))
+    restart(site, "records")
+    assert site.run(application.committed("input")) == 1
+
+
+@pytest.mark.parametrize("power", [False, True])
+def test_offsets_are_lowered_wherever_the_start_is_interrupted(power):
+    for step in range(1, 100):
+        site, application = with_unsynced_tail()
+        site.cut_power("coordinators")
+        site.power_on()
+        node = site.nodes[1]
+        stopped = site.at_step(step, lambda node=node: node.kill(power=power))
+        site.wait(lambda stopped=stopped, node=node: stopped.done() or node.is_ready)
+        if not stopped.done():
+            break
+        site.power_on()
+        assert site.run(application.committed("input")) == 1, step
+    assert 3 < step < 99
+
+
+@pytest.mark.parametrize("commit", [False, True])
+def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
+    site, application = with_unsynced_tail()
+    site.run(application.commit("input", 0))
+    producer = TransactionalProducer(site, 2)
+    site.run(producer.initialize())
+    site.run(producer.send_offset("input", 4))
+    restart(site, "coordinators")
+    restart(site)
+    site.run(producer.end(commit=commit))
+    assert site.run(application.committed("input")) == (1 if commit else 0)
+
+
+def test_a_kill_lowers_no_offset_even_after_an_earlier_power_loss():
+    site, application = with_unsynced_tail()
+    restart(site, "coordinators")
+    site.run(application.commit("input", 100))
+    restart(site)
+    assert site.run(application.committed("input")) == 100
+
+
+@pytest.mark.parametrize("disk", ["failed", "unmounted"])
+def test_the_offset_of_a_log_on_a_missing_disk_stays(monkeypatch, disk):
+    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
+    node = site.nodes[1]
+    assert node.log(TopicPartition("input", 0)).directory == "/third/input-0"
+    site.cut_power("coordinators")
+    if disk == "unmounted":
+        node.fs.rename("/third", "/elsewhere")
+    else:
+        listdir = node.fs.listdir
+
+        def failing(path):
+            if path.startswith("/third"):
+                raise OSError(errno.EIO, "Input/output error")
+            return listdir(path)
+
+        monkeypatch.setattr(node.fs, "listdir", failing)
+    site.power_on()
+    assert site.run(application.committed("input")) == 4
+
+
+def test_a_share_group_skips_nothing_if_the_truncation_of_its_state_is_interrupted(monkeypatch):
+    site = Site(1, 0)
+    jobs = prepared(Jobs(site, {}))
+    site.run(jobs.work())
+    restart(site, "coordinators")
+    new = {b"new %d" % number for number in range(5)}
+    for value in sorted(new):
+        site.run(jobs.submit(value))
+    truncating = []
+
+    async def hang(*_):
+        truncating.append(True)
+        await site.nodes[1].process.loop.create_future()
+
+    monkeypatch.setattr(site.nodes[1].process.broker.share_persister, "initialize", hang)
+    starting = site.operator.start(jobs.start_worker("second"))
+    site.wait(lambda: truncating)
+    restart(site)
+    site.wait(starting.done)
+    assert jobs.accepted >= new
