@@ -46,6 +46,8 @@ from kavka.replication.store.base import ANY_VERSION, StoreError
 from kavka.replication.znodes import DEFAULT_ENTITY, group_node
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.key_manager import ENABLE
+from kavka.storage.external_files import sync_external
+from kavka.storage.fs import FileSystem
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
@@ -132,6 +134,7 @@ class ConfigAdmin:
         missing_keys: _ClusterCheck | None = None,
         missing_dead_letters: _ClusterCheck | None = None,
         record_listeners: Callable[[Mapping[str, str]], Awaitable[None]] | None = None,
+        disk: FileSystem | None = None,
     ) -> None:
         """Create the component.
 
@@ -139,7 +142,7 @@ class ConfigAdmin:
         unchecked. ``missing_keys`` returns None if every broker of the cluster supports encryption,
         and otherwise the reason why a broker cannot encrypt. ``missing_dead_letters`` does the
         same for dead-letter queues. ``record_listeners`` is called with this broker's configs
-        before a change of its listeners is stored.
+        before a change of its listeners is stored. ``disk`` syncs the files that configs name.
         """
         self._config = config
         self._node_id = node_id
@@ -152,6 +155,7 @@ class ConfigAdmin:
         self._new_groups: set[str] = set()  # their first configs are being written
         self._listeners = listeners
         self._keys = keys
+        self._disk = disk
         self._missing_keys = missing_keys
         self._missing_dead_letters = missing_dead_letters
         self._record_listeners = record_listeners
@@ -425,6 +429,7 @@ class ConfigAdmin:
             raise store_failure(error) from None
         try:
             if not validate_only:
+                await self._sync_named_files(usable)
                 entity = str(self._node_id) if per_broker else DEFAULT_ENTITY
                 if sets_listeners and self._record_listeners is not None:
                     async with store_timeout():
@@ -439,6 +444,14 @@ class ConfigAdmin:
             if not validate_only:
                 self._listeners.reload_stores(named)
             await self._listeners.settled()
+
+    async def _sync_named_files(self, overrides: Mapping[str, str]) -> None:
+        """Sync the key and trust stores in ``overrides``, which the next start will need."""
+        if self._disk is None:
+            return
+        for name, path in overrides.items():
+            if name.endswith(("ssl.keystore.location", "ssl.truststore.location")):
+                await asyncio.to_thread(sync_external, self._disk, path.strip())
 
     def _sets_listeners(self, overrides: Mapping[str, str], named: Collection[str]) -> bool:
         current = self._config.dynamic_broker

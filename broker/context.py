@@ -233,6 +233,7 @@ class Broker:
                 missing_keys=partial(registration.missing_keys, self.store),
                 missing_dead_letters=partial(registration.missing_dead_letters, self.store),
                 record_listeners=partial(record, self.store, self.node_id, self.config),
+                disk=self.disk,
             )
         return self._config_admin
 
