@@ -1,0 +1,1 @@
+"""The explorer: random schedules across all features, judged by one model."""
