@@ -284,7 +284,7 @@ def _dead_letter_problem(
 
 
 def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
-    """Return the leader's own view of its under-replicated partitions.
+    """Return the leader's own view of its partitions that have replicas outside the ISR.
 
     Metadata responses repeat the controller's last update, which a cut-off broker never receives.
     """
@@ -295,6 +295,7 @@ def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
             leader_epoch=each.leader_epoch,
             isr=list(each.isr.members),
             min_isr=each.min_isr,
+            expected_replicas=broker.replicas.expected_replicas(each),
         )
         for each in broker.replicas
         if len(each.isr.members) < len(each.replicas)

@@ -21,6 +21,7 @@ from kavka.client.admin.topics import (
     describe_topics,
     list_topics,
 )
+from kavka.client.diagnostics.health_checks import IsrTargets
 from kavka.client.errors import unwrap
 from kavka.client.internal_topics import Action, internal_topic_errors
 from kavka.config.dead_letters import PREFIX
@@ -46,7 +47,7 @@ from kavka.management.api.models import (
 from kavka.management.http import auditing
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.http.time_parameters import TIME_IN_MS
-from kavka.management.metrics.health import damage_of
+from kavka.management.metrics.health import damage_of, isr_targets
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS
@@ -113,7 +114,12 @@ async def list_(call: Call, query: TopicQuery) -> Page[TopicRow]:
     topics = await list_topics(call.cluster)
     sample = await call.sample()
     damage = damage_of(sample.reading)
-    rows = [_row(each, sample, damage) for each in topics if query.internal or not each.internal]
+    targets = isr_targets(sample.reading)
+    rows = [
+        _row(each, sample, damage, targets)
+        for each in topics
+        if query.internal or not each.internal
+    ]
     field = query.sort.removeprefix("-")
     if field in _SETTING_FIELDS:
         rows = await _sorted_by_setting(call, rows, field, descending=query.sort != field)
@@ -127,7 +133,7 @@ async def list_(call: Call, query: TopicQuery) -> Page[TopicRow]:
 async def summarize(call: Call, topic: Topic) -> TopicRow:
     """Return the summary of one topic."""
     sample = await call.sample()
-    row = _row(topic, sample, damage_of(sample.reading))
+    row = _row(topic, sample, damage_of(sample.reading), isr_targets(sample.reading))
     await _add_settings(call, [row], _SETTING_FIELDS)
     return row
 
@@ -169,7 +175,9 @@ async def _sorted_by_setting(
     return known + [row for row in rows if getattr(row, field) is None]
 
 
-def _row(topic: Topic, sample: "Sample", damage: Container[tuple[str, int]]) -> TopicRow:
+def _row(
+    topic: Topic, sample: "Sample", damage: Container[tuple[str, int]], targets: IsrTargets
+) -> TopicRow:
     key, values = (topic.name,), sample.values
     full = () if topic.name in INTERNAL_TOPICS else rejecting_brokers(sample.reading)
     return TopicRow(
@@ -177,7 +185,9 @@ def _row(topic: Topic, sample: "Sample", damage: Container[tuple[str, int]]) -> 
         partitions=len(topic.partitions),
         replicas=topic.replication_factor,
         internal=topic.internal,
-        under_replicated=sum(len(each.isr) < len(each.replicas) for each in topic.partitions),
+        under_replicated=sum(
+            targets.is_under_replicated(topic.name, each) for each in topic.partitions
+        ),
         without_leader=sum(each.leader is None for each in topic.partitions),
         size=values.get("topic_data_size", {}).get(key),
         messages=values.get("topic_messages", {}).get(key),

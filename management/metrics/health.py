@@ -12,7 +12,7 @@ from kavka.client.admin.brokers import ClusterDescription
 from kavka.client.admin.statistics import Reading, read_report
 from kavka.client.admin.topics import Topic
 from kavka.client.diagnostics.damage import DamagedPartitions, damage_by_partition
-from kavka.client.diagnostics.health_checks import Facts
+from kavka.client.diagnostics.health_checks import Facts, IsrTargets
 
 if TYPE_CHECKING:
     from kavka.management.forwarding import BrokerPool
@@ -24,6 +24,11 @@ def facts_of(reading: Reading) -> Facts:
     return Facts(
         reading.controller, reading.registered, reports, reading.topics.values(), min_isr(reading)
     )
+
+
+def isr_targets(reading: Reading) -> IsrTargets:
+    """Return the ISR sizes that the leaders have reported in one poll."""
+    return IsrTargets({node: each.report for node, each in reading.brokers.items() if each})
 
 
 def damage_of(reading: Reading) -> DamagedPartitions:

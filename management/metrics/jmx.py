@@ -9,6 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from kavka.client.admin.statistics import BrokerReading, Reading
+from kavka.management.metrics.health import isr_targets
 from kavka.management.metrics.text_format import PrometheusWriter
 from kavka.protocol.keys import api_name
 from kavka.protocol.messages.k30000_describe_statistics import ApiStatistics, ListenerStatistics
@@ -31,10 +32,12 @@ def write_metrics(
         for each in topic.partitions
     }
     led = [key for key, each in broker.partitions.items() if each.leader_id == local_id]
+    targets = isr_targets(reading)
     under_replicated = [
-        key for key in led if key in described
-        and len(described[key].isr) < len(described[key].replicas)
-    ]  # fmt: skip
+        key
+        for key in led
+        if key in described and targets.is_under_replicated(key[0], described[key])
+    ]
     offline = sum(each.leader is None for each in described.values())
     is_controller = reading.controller == local_id
     manager, controller = "kafka_server_replicamanager", "kafka_controller_kafkacontroller"

@@ -50,6 +50,7 @@ class ShortIsr(Struct):
     leader_epoch: int = int32()
     isr: list[int] = array(int32)
     min_isr: int = int32(tag=0)  # the effective min.insync.replicas; 0 if not reported
+    expected_replicas: int = int32(tag=1)  # without those that a healthy move adds; 0 likewise
 
 
 class ExpiringCertificate(Struct):

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final
 from kavka.replication.partitions.isr import NEVER, IsrChange, StoredState, isr_without_elr
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.replicas.isr_writer import IsrWriter, IsrWriteResult
+from kavka.replication.replicas.move_progress import MoveProgress
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -38,6 +39,7 @@ class IsrManager:
 
         ``notify`` wakes a partition's delayed operations. ``lag_max`` is in seconds.
         """
+        self.moves = MoveProgress()
         self._node_id = node_id
         self._writer = writer
         self._metadata = metadata
@@ -112,6 +114,7 @@ class IsrManager:
 
     def _check_all(self, partitions: Iterable[Partition], loop: asyncio.AbstractEventLoop) -> None:
         self._timer = loop.call_later(self._interval, self._check_all, partitions, loop)
+        self.moves.sample(partitions, loop.time())
         for partition in partitions:
             if not partition.remotes or partition.log.offline is not None:
                 continue

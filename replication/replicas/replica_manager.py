@@ -693,6 +693,12 @@ class ReplicaManager:
         if self.repairer:
             self.repairer.start(partition)
 
+    def expected_replicas(self, partition: Partition) -> int:
+        """Return the ISR size below which a partition that this broker leads is unhealthy."""
+        if self._isr_manager is None:
+            return len(partition.replicas)
+        return self._isr_manager.moves.expected_replicas(partition)
+
     def is_copied(self, topic_partition: TopicPartition) -> bool:
         """Return whether a replica is catching up. Followers ask too, because they may lead."""
         partition, state = self.find(*topic_partition), self._metadata.partition(*topic_partition)

@@ -391,6 +391,33 @@ class Reported(msgspec.Struct, frozen=True, kw_only=True):
 # -- partitions -----------------------------------------------------------------------------
 
 
+class IsrTargets:
+    """The ISR sizes that leaders need. Metadata does not show which replicas are being added."""
+
+    def __init__(self, reports: Reports) -> None:
+        self._reported: dict[tuple[int | None, str, int], ShortIsr] = {
+            (node, short.topic, short.partition): short
+            for node, report in current_reports(reports).items()
+            for short in report.short_isrs
+        }
+
+    def minimum(self, topic: str, partition: Partition) -> int | None:
+        """Return the effective ``min.insync.replicas``, if the leader has reported it."""
+        short = self._reported.get((partition.leader, topic, partition.index))
+        return short.min_isr if short and short.min_isr else None
+
+    def expected(self, topic: str, partition: Partition) -> int:
+        """Return the size of a healthy ISR."""
+        short = self._reported.get((partition.leader, topic, partition.index))
+        if short and short.expected_replicas:
+            return min(short.expected_replicas, len(partition.replicas))
+        return len(partition.replicas)
+
+    def is_under_replicated(self, topic: str, partition: Partition) -> bool:
+        """Return whether the ISR is smaller than a healthy one."""
+        return len(partition.isr) < self.expected(topic, partition)
+
+
 class _Partitions(NamedTuple):
     """The names of the unhealthy partitions, with one list for each kind of problem."""
 
@@ -434,12 +461,7 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
     """
     found = _Partitions([], [], [], [], [], [], [])
     responding = facts.reports
-    # A leader's minimum can be below the topic's while a reassignment adds replicas.
-    reported: dict[tuple[int | None, str, int], int] = {
-        (node, short.topic, short.partition): short.min_isr
-        for node, report in current_reports(responding).items()
-        for short in report.short_isrs
-    }
+    targets = IsrTargets(facts.reports)
     for topic in facts.topics:
         configured = facts.min_isr.get(topic.name)
         for each in topic.partitions:
@@ -447,14 +469,14 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
             is_offline = each.leader not in responding or each.leader in each.offline
             is_full = each.leader in full and topic.name not in INTERNAL_TOPICS
             # Brokers cap min.insync.replicas at the replication factor, so a full ISR suffices.
-            is_short = is_offline or in_sync < len(each.replicas)
+            is_short = is_offline or in_sync < targets.expected(topic.name, each)
             if not (is_short or is_full):
                 continue
             name = f"{topic.name}-{each.index}"
             if is_offline:
                 found.add_offline(name, each, responding)
             elif is_short:
-                min_isr = reported.get((each.leader, topic.name, each.index)) or configured
+                min_isr = targets.minimum(topic.name, each) or configured
                 found.add_short(name, in_sync, min_isr, is_full=is_full)
             else:
                 found.blocked.append(name)
@@ -551,7 +573,7 @@ def under_min_isr(cluster: Cluster) -> HealthCheck:
 
 
 def under_replicated(cluster: Cluster) -> HealthCheck:
-    """Check that all replicas are in sync."""
+    """Check that all replicas are in sync, except those that a healthy move is adding."""
     names, outdated = cluster.partitions.under_replicated, cluster.outdated
     return _partition_check(
         tr("Under-replicated"),
