@@ -34,6 +34,7 @@ class PartitionFetchState:
     __slots__ = (
         "failures",
         "first_fetch",
+        "has_synced_committed",
         "last_params",
         "leader_deleted_before",
         "leader_end_offset",
@@ -58,6 +59,7 @@ class PartitionFetchState:
         self.leader_end_offset = -1  # the leader's high watermark in its last response
         self.leader_deleted_before = -1  # from its last error, if its log starts later than that
         self.unsaved_starts = 0  # new log start offsets that a crash would still undo
+        self.has_synced_committed = False  # a flush has reached the leader's high watermark
         self.last_params: PartitionFetchParams | None = None
 
     @property
@@ -79,6 +81,27 @@ class PartitionFetchState:
             and not self.unsaved_starts
             and sent.log_start_offset != self.partition.log.log_start_offset
         )
+
+    def check_copy(self) -> bool:
+        """Return whether a new copy needs a flush before its next fetch, and note its completion.
+
+        A fetch from the high watermark lets the replica join the ISR, and a reassignment then
+        deletes the original. Later records do not wait, or a slow disk might never catch up.
+        """
+        log = self.partition.log
+        if log.log_end_offset < self.leader_end_offset:
+            return False
+        if log.recovery_point >= log.log_end_offset:
+            self.has_synced_committed |= self.leader_end_offset >= 0
+            return False
+        # A new leader's high watermark can be below what its predecessors have committed.
+        has_older_records = (
+            log.leader_epochs.epoch_for_offset(log.recovery_point) < self.leader_epoch
+        )
+        if has_older_records or not self.has_synced_committed:
+            return True
+        self.partition.is_new_copy = False
+        return False
 
     def next_params(self) -> PartitionFetchParams:
         """Return the parameters for a fetch from the log end offset, and remember them."""

@@ -163,7 +163,9 @@ class FollowedPartitions:
         The log is flushed if a flush is due or if ``always`` is set. The flush must come before the
         fetch, because the leader treats all records below the fetch offset as durable.
         """
-        if not always and not state.partition.flush_due:
+        partition = state.partition
+        is_due = partition.flush_due or (partition.is_new_copy and state.check_copy())
+        if not always and not is_due:
             state.stage = FetchStage.FETCH
             self._ready(state)
             return
@@ -384,7 +386,7 @@ class FollowedPartitions:
             self._states[tp] = self._states.pop(tp)
             self._count_for_throttle(partition, size)
             self._context.replicas.follower_progressed(partition, size)
-            if partition.flush_due:
+            if partition.flush_due or (partition.is_new_copy and state.check_copy()):
                 self.settle(state)
             else:
                 self._changed[state.topic_partition] = None

@@ -107,6 +107,7 @@ class Partition:
         "epoch_start_offset",
         "index",
         "is_leader",
+        "is_new_copy",
         "isr",
         "leader_epoch",
         "leader_id",
@@ -153,6 +154,7 @@ class Partition:
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
         self.adding = 0  # how many of them a reassignment is still adding
+        self.is_new_copy = False  # this follower must sync its log before it joins the ISR
         self.isr = Isr(clock or SystemClock())
         self.under_min_isr = False  # on the leader: the high watermark cannot advance
         self.remotes: dict[int, RemoteReplica] = {}
@@ -215,6 +217,10 @@ class Partition:
         """
         self.replicas, self.adding = list(replicas), len(adding)
         self.isr.assign(isr, eligible, controller_epoch, partition_epoch)
+        if self.node_id in isr:
+            self.is_new_copy = False
+        elif self.node_id in adding or not self.log.size:  # old protocols omit ``adding``
+            self.is_new_copy = True
 
     def become_leader(self, leader_epoch: int) -> None:
         """Become leader. Records appended from now on carry ``leader_epoch`` (KIP-101)."""

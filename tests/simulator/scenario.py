@@ -36,6 +36,7 @@ from tests.simulator.nemesis import KINDS, Fault, Nemesis
 from tests.simulator.network import Network, NetworkLoop
 from tests.simulator.node import Node
 from tests.simulator.recreating import RECREATED, Recreator
+from tests.simulator.replacements import watching_replacements
 from tests.simulator.store import SimStore, ZooKeeper
 from tests.simulator.transactions import TransactionalClient
 from tests.simulator.world import InvariantViolation, Loop, World
@@ -415,6 +416,7 @@ def simulate(seed: int, plan: Plan | None = None) -> SimulationResult:
     tracking = mock.patch.object(changes, "TRACKED_PARTITIONS_MIN", 1 if seed % 2 else 1_000)
     with (
         watching_leaders(simulation.invariants),
+        watching_replacements(simulation.zookeeper, simulation.nodes),
         simulation.damager.watching(),
         disks,
         cleaning,

@@ -1,19 +1,26 @@
 """A reassignment keeps the last good copy, and reports truthfully how it is doing."""
 
+import asyncio
 from unittest import mock
 
 import pytest
 
 from kavka.client.admin import reassignment, waves
+from kavka.client.admin.statistics import read_report
 from kavka.client.admin.throttles import REPLICAS
+from kavka.client.admin.topics import list_topics
 from kavka.client.connection import ClusterClient
+from kavka.client.diagnostics.health import assess
+from kavka.client.diagnostics.health_checks import Facts
 from kavka.protocol.errors import ErrorCode
+from kavka.replication.replicas import move_progress
 from kavka.wire_client import BrokerClient
 from tests.simulator.admin import reassign
 from tests.simulator.agreement import stored_config
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.network import PORT, host_of
-from tests.simulator.steps import kill, pass_time, produce, start, state
+from tests.simulator.replacements import unsynced_offsets, watching_replacements
+from tests.simulator.steps import OLD_PROTOCOL, kill, pass_time, produce, start, state
 
 pytestmark = pytest.mark.simulator
 
@@ -65,3 +72,95 @@ def test_a_partition_that_copies_nothing_is_not_throttled():
     cluster.run(reassignment.begin_reassignment(client_of(1), plan, throttle=1000))
     config = stored_config(cluster.zookeeper, "topics", "t")
     assert [config[name] for name in REPLICAS] == ["0:1,0:2,0:3", "0:4"]
+
+
+def under_replicated(cluster):
+    async def check():
+        async with client_of(1) as client:
+            reports = {n: await read_report(client, n) for n in await client.brokers()}
+            facts = Facts(1, [*reports], reports, await list_topics(client), {"t": 1})
+        return assess(facts).checks.under_replicated.partitions
+
+    return cluster.run(check())
+
+
+@pytest.mark.parametrize("mishap", [4, 2], ids=["the move stalls", "an old replica fails"])
+def test_a_move_is_not_under_replicated_until(mishap, monkeypatch):
+    monkeypatch.setattr(move_progress, "STALL_SECONDS", 6)
+    cluster = Cluster(machines="abcd", replica_fetch_max_bytes="1000")
+    for _ in range(40):
+        assert cluster.produce(bytes(900)) is ErrorCode.NONE
+    cluster.run(reassignment.begin_reassignment(client_of(1), {TP: [1, 2, 4]}, throttle=1000))
+    pass_time(cluster, 10)
+    assert cluster.isr() == {1, 2, 3}
+    assert under_replicated(cluster) == []
+    kill(cluster, mishap)
+    pass_time(cluster, 6 if mishap == 4 else 0)
+    assert under_replicated(cluster) == ["t-0"]
+
+
+def delay_flushes(cluster, number, seconds, monkeypatch):
+    """Make a broker's flushes slow."""
+    process = cluster.nodes[number].process
+    slow = process.broker.logs.flusher
+    submit = type(slow)._submit
+
+    def submit_later(flusher, *arguments):
+        if flusher is slow:
+            process.loop.call_later(seconds, submit, flusher, *arguments)
+        else:
+            submit(flusher, *arguments)
+
+    monkeypatch.setattr(type(slow), "_submit", submit_later)
+
+
+@pytest.mark.parametrize("settings", [{}, OLD_PROTOCOL], ids=["default", "protocol 2.3"])
+def test_a_power_loss_after_a_move_takes_no_copied_record(settings):
+    cluster = Cluster(machines="abcd", **settings)
+    produce(cluster, 20)
+    with watching_replacements(cluster.zookeeper, cluster.nodes):
+        assert reassign(cluster, [4]) == ErrorCode.NONE
+        cluster.wait(lambda: cluster.nodes[1].log(TP) is None)
+    cluster.nodes[4].kill(power=True)
+    start(cluster, 4)
+    cluster.wait(lambda: cluster.leads(4))
+    assert cluster.log(4).log_end_offset == 20
+
+
+@pytest.mark.parametrize("victim", [1, 4], ids=["leader", "new replica"])
+def test_a_restart_does_not_skip_the_sync_of_a_copy(victim, monkeypatch):
+    cluster = Cluster(machines="abcd")
+    produce(cluster, 20)
+    delay_flushes(cluster, 4, 8, monkeypatch)
+    assert reassign(cluster, [4]) == ErrorCode.NONE
+    cluster.wait(lambda: cluster.nodes[4].log(TP) and cluster.log(4).log_end_offset == 20)
+    cluster.nodes[victim].kill(power=False)
+    cluster.nodes[victim].start()
+    cluster.wait(lambda: 4 in cluster.isr(), 60)
+    assert not unsynced_offsets(cluster.nodes[4], TP)
+
+
+def test_a_new_replica_with_a_slow_disk_joins_under_steady_writes(monkeypatch):
+    cluster = Cluster(machines="abcd", log_segment_bytes="10000000")
+
+    async def write():
+        while True:
+            assert await cluster.send(b"record") == ErrorCode.NONE
+            await asyncio.sleep(0.02)
+
+    cluster.outside.start(write())
+    pass_time(cluster, 1)
+    delay_flushes(cluster, 4, 4, monkeypatch)  # beyond the timeouts of followers and producers
+    with watching_replacements(cluster.zookeeper, cluster.nodes):
+        assert reassign(cluster, [1, 2, 4]) == ErrorCode.NONE
+        cluster.wait(lambda: cluster.nodes[3].log(TP) is None, 30)
+
+
+def test_a_follower_that_returns_waits_for_no_sync():
+    cluster = Cluster()
+    produce(cluster, 1)
+    kill(cluster, 3)
+    produce(cluster, 5)
+    cluster.nodes[3].start()
+    cluster.wait(lambda: 3 in cluster.isr())
+    assert unsynced_offsets(cluster.nodes[3], TP)
