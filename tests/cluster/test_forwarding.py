@@ -4,13 +4,16 @@ import asyncio
 
 import pytest
 from aiokafka.admin import AIOKafkaAdminClient, NewTopic
+from kazoo.client import KazooClient
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.testing import KavkaCluster
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster
 from tests.support import secured
-from tests.support.broker_process import wait_for
+from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.console_api import results
 from tests.support.wire import WireClient
 from tests.support.zookeeper import needs_zookeeper
 
@@ -69,3 +72,29 @@ def test_an_open_admin_client_outlives_its_controller():
 
     with KavkaCluster() as cluster:
         assert asyncio.run(administer(cluster)).topic_errors == [("after", ErrorCode.NONE, None)]
+
+
+def test_the_console_administers_a_broker_that_has_registered_again(zookeeper, tmp_path):
+    settings = {
+        "broker.id": "1",
+        "zookeeper.connect": zookeeper.chroot(),
+        "management.listener": f"127.0.0.1:{free_port()}",
+    }
+    with running_broker(tmp_path, settings) as broker:
+        browser = Browser(broker.console)
+
+        def create(name):
+            topic = {"name": name, "partitions": 1, "replicas": 1}
+            response = browser.send("POST", "/api/v1/topics", {"topics": [topic]})
+            assert results(response) == [(name, None)]
+
+        create("before")
+        store = KazooClient(settings["zookeeper.connect"])
+        store.start()
+        try:
+            store.delete("/brokers/ids/1")
+        finally:
+            store.stop()
+            store.close()
+        wait_for("a new registration", lambda: "Rejoined the cluster" in broker.log())
+        create("after")

@@ -17,7 +17,6 @@ from kavka.protocol.messages import k43_elect_leaders as k43
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from kavka.protocol.messages import k51_alter_user_scram_credentials as k51
-from kavka.protocol.topics import TopicPartition
 from kavka.replication.controller.pacing import Pacer
 from kavka.wire_client import BrokerUnavailable
 from tests.simulator.interruptions.site import DISKS, TOPIC
@@ -173,13 +172,6 @@ class Operator:
     async def kill(self, name):
         if self.site.node(name).is_up:
             self.site.kill(self.site.node(name))
-
-    async def replace_disks(self, name):
-        self.site.node(name).replace_disk()
-
-    async def wait_for_isr(self, replicas):
-        while self.site.isr(TopicPartition(TOPIC, 0)) != set(self.site.ids_of(replicas)):
-            await asyncio.sleep(0.1)
 
     async def freeze(self, name):
         """Open two connections to a broker, then pause it until it has lost its registration."""

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from operator import methodcaller as do
 from typing import NamedTuple
 
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC
 from tests.simulator.agreement import stored_config
 from tests.simulator.interruptions.operator import CHANGED_RETENTION, USER
@@ -25,6 +26,8 @@ class Procedure(NamedTuple):
     brokers: str = "ABCD"
     has_coordinators: bool = False  # a group and transactions are in use, coordinated by A
     has_disk_steps: bool = False  # changes of A's directories count as steps
+    writes_while_preparing: bool = False
+    refusal: ErrorCode | None = None  # the right response, unless the procedure is interrupted
 
 
 def is_on(*assignment, topic=TOPIC):
@@ -46,6 +49,21 @@ def _has_changed_retention(site):
 # D catches up, and the move waits for E.
 _BLOCKED = {"brokers": "ABCDE", "preparation": (do("kill", "E"), do("move", "DEB", "DEB"))}
 
+# D catches up, and the move waits for the old replica E.
+_DEGRADED = (do("move", "ABE"), do("kill", "E"), do("move", "AED"))
+
+
+def _cancel_degraded(*preparation, **options):
+    return Procedure(
+        do("move", None),
+        lambda site: sorted(site.assignment()[0]) == [*"ABE"],
+        (*_DEGRADED, *preparation),
+        brokers="ABCDE",
+        writes_while_preparing=True,
+        **options,
+    )
+
+
 PROCEDURES = {
     "create": Procedure(do("create", "ABC", "CAB"), is_on("ABC", "CAB"), (do("delete"),)),
     "create-slowly": Procedure(do("create_slowly", *["CD"] * 5), is_on(*["CD"] * 5, topic="wide")),
@@ -56,6 +74,10 @@ PROCEDURES = {
     "grow": _move("ABCD", "CAB"),
     "shrink": _move("BC", "CA"),
     "cancel": Procedure(do("move", None, None), _is_cancelled, **_BLOCKED),
+    "cancel-degraded": _cancel_degraded(),
+    "cancel-last-copy": _cancel_degraded(
+        do("kill", "B"), do("kill", "A"), refusal=ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    ),
     "replace": _move("BCA", "DBC", **_BLOCKED),
     "evacuate": _move("DBC", "CDB", preparation=(do("kill", "A"),)),
     "elect": Procedure(do("elect"), preparation=(do("move", "BAC", "ABC"),)),
@@ -71,6 +93,9 @@ PROCEDURES = {
     "failover": Procedure(do("kill", "A")),
     "failover-controller": Procedure(do("kill", "C")),
     "return": Procedure(do("start", "B"), preparation=(do("kill", "B"), do("recreate", "DBC"))),
+    "late-request": Procedure(
+        do("thaw", "B", do("delete")), is_on("DAC"), (do("freeze", "B"), do("recreate", "DAC"))
+    ),
     "config": Procedure(do("change_retention"), _has_changed_retention),
     "grant": Procedure(do("grant"), Site.acls),
     "revoke": Procedure(do("revoke"), lambda site: not site.acls(), preparation=(do("grant"),)),
@@ -112,6 +137,7 @@ SETUPS = {
         skipped=(
             *("user", "grant", "revoke", "disk"),
             *("grow", "shrink", "create-slowly", "shutdown-coordinator"),
+            "late-request",  # no topic can be recreated while one of its brokers is away
         ),
     ),
 }

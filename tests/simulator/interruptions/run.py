@@ -9,6 +9,7 @@ from tests.simulator.interruptions import steps, workload
 from tests.simulator.interruptions.operator import USER, Operator
 from tests.simulator.interruptions.procedures import FIRST_ASSIGNMENT, INTERNAL, PROCEDURES
 from tests.simulator.interruptions.site import ACL_PATTERN, TOPIC, Site
+from tests.simulator.replacements import watching_replacements
 from tests.simulator.steps import pass_time
 
 _SETTLE_SECONDS = 90
@@ -38,8 +39,11 @@ class Run:
         for action in procedure.preparation:
             site.run(action(operator))
             pass_time(site, 2)
+            if procedure.writes_while_preparing:
+                site.run(self._records.write(TopicPartition(TOPIC, 0)))
         operator.errors.clear()
-        problems = self._settle()
+        is_frozen = any(node.is_up and not node.is_running for node in site.nodes.values())
+        problems = [] if is_frozen else self._settle()
         assert not problems, problems
 
     def interrupt(self, interruption):
@@ -62,6 +66,7 @@ class Run:
         first_term = controller._active
         with ExitStack() as reporting:
             reporting.enter_context(steps.reporting_cluster_steps(on_step))
+            reporting.enter_context(watching_replacements(site.zookeeper, site.nodes))
             if self._procedure.has_disk_steps:
                 reporting.enter_context(steps.reporting_disk_steps(site.node("A"), on_step))
             site.outside.call_soon(on_step, site.ids["A"], "leads as the procedure begins")
@@ -106,8 +111,11 @@ class Run:
     def _broken_promises(self):
         errors, effect = self._operator.errors, self._procedure.effect
         is_undisturbed = not self._has_fault and not self._has_rival
+        refusal = self._procedure.refusal
+        if refusal and is_undisturbed and not errors:
+            yield "the procedure was not refused"
         for api, code in errors:
-            if is_undisturbed or code in _MISLEADING:
+            if (is_undisturbed and code is not refusal) or code in _MISLEADING:
                 yield f"{api} returned {code.name}"
         if effect and not errors and not self._has_rival and not effect(self.site):
             yield "the procedure reported success, but had no effect"
