@@ -104,6 +104,8 @@ async def handle(
     _add_standing_problems(broker, request, response)
     if body.with_capacity:
         response.capacity = await broker.capacity.report(broker.clock.wall_ms())
+    if body.with_reach:
+        response.excessive_reach = await broker.capacity.excessive_reach()
     if body.probe_brokers and broker.peers is not None:
         responding = await probe_peers(broker.peers, broker.metadata, body.probe_brokers)
         response.responding_brokers = responding

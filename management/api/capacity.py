@@ -12,6 +12,7 @@ from kavka.client.admin.capacity import (
     automatic_deletions,
     describe_capacity,
     rejecting_brokers,
+    time_base_warning,
 )
 from kavka.client.admin.sizing import Size, StorageRequirement, size_of
 from kavka.management.http.permissions import require_role
@@ -27,12 +28,14 @@ class Capacity(msgspec.Struct):
 
     ``full_ms`` is the projected time at which each broker's disk usage reaches the capacity
     threshold, or the current time if it has. A broker is omitted if that is more than a year away.
+    ``time_base_warning`` is present if that policy would delete far beyond the oldest tenth.
     """
 
     brokers: list[BrokerCapacity]
     full_ms: dict[int, int]
     deletions: list[Deletion]
     missing: dict[int, str]
+    time_base_warning: str | msgspec.UnsetType = msgspec.UNSET
 
 
 @get("/capacity")
@@ -48,7 +51,8 @@ async def capacity(call: Call) -> Capacity:
     full = {broker: int((time.time() + seconds) * 1000) for broker, seconds in forecast.items()}
     ids = [node for node, reading in readings.items() if reading is not None]
     deletions, missing = await automatic_deletions(call.app.brokers, ids, _DELETIONS_SHOWN)
-    return Capacity(brokers, full, deletions, missing)
+    warning = await time_base_warning(call.app.brokers, set(ids) - missing.keys())
+    return Capacity(brokers, full, deletions, missing, warning or msgspec.UNSET)
 
 
 async def seconds_until_full(call: Call, brokers: Iterable[BrokerCapacity]) -> dict[int, float]:

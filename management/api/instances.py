@@ -90,6 +90,7 @@ class InstanceInfo(msgspec.Struct, kw_only=True):
     partition_num: int | None = None
     used_storage_bytes: int | None = None
     available_storage_bytes: int | None = None  # at most the free space of the disk
+    time_base_warning: str | msgspec.UnsetType = msgspec.UNSET
     public_connect_address: str | msgspec.UnsetType = msgspec.UNSET
     public_bandwidth: int | msgspec.UnsetType = msgspec.UNSET
     public_management_connect_address: list[str] | msgspec.UnsetType = msgspec.UNSET
@@ -271,6 +272,7 @@ async def one(call: Call, instance: str) -> InstanceInfo:
     if used is not None:
         info.partition_num, info.used_storage_bytes = used.partitions, used.size
         info.retention_policy, info.enable_auto_topic = used.policy, used.auto_create
+        info.time_base_warning = used.time_base_warning or msgspec.UNSET
         if used.public.listener:
             info.public_connect_address = ",".join(used.public.addresses.values())
             info.public_bandwidth = used.public.mbits

@@ -12,7 +12,7 @@ import msgspec
 
 from kavka.client.admin.addresses import PUBLIC_BANDWIDTH, read_configs
 from kavka.client.admin.brokers import log_directories
-from kavka.client.admin.capacity import POLICY
+from kavka.client.admin.capacity import POLICY, time_base_warning
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient
@@ -128,6 +128,7 @@ class Usage(NamedTuple):
     public: ExternalAddresses
     policy: str | None
     auto_create: bool | None
+    time_base_warning: str | None = None
 
 
 async def usage(folder: Path, instance: Instance) -> Usage | None:
@@ -145,6 +146,7 @@ async def usage(folder: Path, instance: Instance) -> Usage | None:
             alive = list(await cluster.with_retries(cluster.brokers))
             public = await external_addresses(cluster, alive)
             chosen = await _common_settings(cluster, alive)
+            warning = await time_base_warning(cluster, alive)
     except (KafkaError, BrokerUnavailable):
         return None
     return Usage(
@@ -158,6 +160,7 @@ async def usage(folder: Path, instance: Instance) -> Usage | None:
         public,
         chosen.get(POLICY),
         chosen[AUTO_CREATE] == "true" if AUTO_CREATE in chosen else None,
+        warning,
     )
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
+from kavka.client.admin.capacity import POLICY, TIME_BASE, time_base_warning
 from kavka.client.admin.configs import (
     Change,
     ConfigResource,
@@ -49,6 +50,9 @@ class _SettingTask:
         setting = msgspec.convert(job.task.parameters, NewSetting)
         if job.checkpoint is None:
             await job.save({"before": await _dynamic(job.cluster, setting.name)})
+        warning = None
+        if setting == NewSetting(POLICY, TIME_BASE):
+            warning = await time_base_warning(job.cluster, await job.cluster.brokers())
         await _change(job.cluster, setting.name, setting.value)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _SECONDS
@@ -58,7 +62,8 @@ class _SettingTask:
             have = [b for b, each in found.items() if b in own or each.value == setting.value]
             job.advance(len(have), len(found))
             if len(have) == len(found):
-                return {"brokers": sorted(found), "with_their_own_value": own}
+                result = {"brokers": sorted(found), "with_their_own_value": own}
+                return {**result, "warning": str(warning)} if warning else result
             if loop.time() > deadline:
                 missing = ", ".join(map(str, sorted(set(found) - set(have))))
                 raise TaskFailure(

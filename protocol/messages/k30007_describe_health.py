@@ -42,6 +42,7 @@ class DescribeHealthRequest(Message, key=30_007, versions=(0, 0), flexible=0):
     with_capacity: bool = boolean(tag=10)  # fill in capacity
     remove_deleted: bool = boolean(tag=11)  # first remove the files that wait for their deletion
     probe_brokers: list[int] = array(int32, tag=12)  # test whether these brokers respond
+    with_reach: bool = boolean(tag=20)  # fill in excessive_reach
 
 
 class ShortIsr(Struct):
@@ -148,6 +149,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     saturation: int = int8(tag=23)  # percentage of the last 10 s in which requests had to queue
     saturated_ms: int = int64(tag=24)  # all such time since the broker started
     busiest_clients: list[str] = array(string, tag=25)  # of those 10 s, each with its share
+    excessive_reach: int = int8(tag=28)  # see kavka.storage.directories.capacity_forecast
     damaged_partitions: int = int32(tag=30)
     damaged_places: list[str] = array(string, tag=31)  # the first of them, with their offsets
     repairs: int = int64(tag=32)  # replicas repaired since the broker started

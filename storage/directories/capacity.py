@@ -104,7 +104,11 @@ class CapacityGauge:
         percent = rules.threshold_percent
         if not self.total or (percent == 100 and not self.enforced_at_100):
             return UNLIMITED
-        return percent * self.total // 100 - self.used
+        return self.below_threshold(rules)
+
+    def below_threshold(self, rules: CapacityRules) -> int:
+        """Return the bytes up to the threshold, even if that is 100 % and not enforced."""
+        return rules.threshold_percent * self.total // 100 - self.used
 
     def is_almost_full(self, rules: CapacityRules) -> bool:
         """Return whether less than :data:`RESUME_BELOW` percent is left below the threshold."""
@@ -112,7 +116,7 @@ class CapacityGauge:
 
     def is_short_of_space(self, rules: CapacityRules) -> bool:
         """Return whether a burst of writes could need the space that deleted files still take."""
-        headroom = rules.threshold_percent * self.total // 100 - self.used  # also at 100 %
+        headroom = self.below_threshold(rules)
         is_near = 100 * headroom < RESUME_BELOW * self.total
         is_mostly_used = headroom < self.used  # otherwise a small volume would always be short
         return self.total > 0 and (is_near or (is_mostly_used and headroom < _BURST))
@@ -189,11 +193,12 @@ class DeletionPlanner:
     active segment of an idle partition may be chosen early.
     """
 
-    __slots__ = ("_heap", "_number")
+    __slots__ = ("_heap", "_number", "newest_taken")
 
     def __init__(self) -> None:
         self._heap: list[tuple[int, int, int, Hashable, Iterator[DeletableSegment]]] = []
         self._number = 0  # tie-breaker in order of offering, because logs are not comparable
+        self.newest_taken = -1  # the largest timestamp of the segments that were chosen
 
     def offer(self, log: Hashable, segments: Iterator[DeletableSegment]) -> None:
         """Add the ``segments`` of ``log``, in offset order, as candidates."""
@@ -212,7 +217,8 @@ class DeletionPlanner:
         """
         counts: dict[Hashable, int] = {}
         while needed > 0 and self._heap:
-            _, number, size, log, segments = heappop(self._heap)
+            timestamp, number, size, log, segments = heappop(self._heap)
+            self.newest_taken = max(self.newest_taken, timestamp)
             counts[log] = counts.get(log, 0) + 1
             needed -= size
             self._push(number, log, segments)

@@ -60,6 +60,7 @@ class CapacityGuard(Capacity):
     __slots__ = (
         "_allocated",
         "_budget",
+        "_checked_policy",
         "_checking",
         "_config",
         "_directories",
@@ -106,6 +107,7 @@ class CapacityGuard(Capacity):
         self._no_space: set[str] = set()  # paths that have been logged as full
         self._few_inodes: set[str] = set()  # paths that have been logged as short of inodes
         self._rules = self._read_rules()
+        self._checked_policy = Policy.PRODUCE_REJECT  # at the last check
         self.rejections = 0
         """The number of rejected appends."""
         self.deleted_segments = 0
@@ -225,9 +227,31 @@ class CapacityGuard(Capacity):
         async with self._checking:  # concurrent checks would each delete 10%
             await self._measure()
             await self._free_truncated()
+            await self._warn_of_new_policy()
             await self._trim(self._budget, None)
             for path, gauge in self._directories.items():
                 await self._trim(gauge, path)
+
+    async def excessive_reach(self) -> int:
+        """Return how far ``time_base`` would reach at worst; see ``capacity_forecast.py``."""
+        from kavka.storage.directories.capacity_forecast import excessive_reach
+
+        reaches = [
+            await excessive_reach(self._logs_of(gauge), gauge.headroom(self._rules))
+            for gauge in self._gauges()
+        ]
+        return max(reaches)
+
+    async def _warn_of_new_policy(self) -> None:
+        is_new = self._rules.policy is not self._checked_policy
+        self._checked_policy = self._rules.policy
+        starts_deleting = is_new and self._rules.policy is Policy.TIME_BASE
+        if starts_deleting and (reach := await self.excessive_reach()):
+            log.warning(
+                "Found segments so large that capacity.policy=time_base will delete records far "
+                "beyond the oldest tenth oldest_percent=%d",
+                reach,
+            )
 
     async def report(self, now_ms: int) -> "CapacityReport":
         """Measure the disks for the planner of reassignments."""
@@ -298,11 +322,10 @@ class CapacityGuard(Capacity):
 
     def _limit_segments(self) -> None:
         """Give each log directory's segment limits its part of the scarcer kind of storage."""
-        percent = self._rules.threshold_percent
         for path, volume in self._directories.items():
             shared = ((volume, self._sharers), (self._budget, len(self._directories)))
             headrooms = [
-                (gauge.total * percent // 100 - gauge.used) // count  # also at 100 %
+                gauge.below_threshold(self._rules) // count
                 for gauge, count in shared
                 if gauge.total
             ]

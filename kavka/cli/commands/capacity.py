@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kavka.cli.options import JSON
-from kavka.cli.output import format_time, print_json, print_table
+from kavka.cli.output import format_time, print_json, print_table, sanitize
 from kavka.cli.rest.console_client import ConsoleClient, console_options, report_missing
 from kavka.cli.rest.console_tasks import run_task
 
@@ -36,6 +36,8 @@ def show(console: ConsoleClient, as_json: bool) -> int:
         print_json(report)
     else:
         _print(report)
+        if isinstance(report.time_base_warning, str):
+            click.echo(f"Warning: {sanitize(report.time_base_warning)}", err=True)
     unresponsive = {each.broker: each.error for each in report.brokers if each.error is not None}
     return report_missing(unresponsive | report.missing)
 

@@ -151,12 +151,22 @@ async def _alter_settings(
     kind = ConfigResource[_KINDS[target.types[0]]]
     if kind in (ConfigResource.TOPIC, ConfigResource.GROUP) and changes.deleted:
         await _reject_misspelled(cluster, kind, name, changes.deleted)
+    if kind is ConfigResource.BROKER and changes.added.get("capacity.policy") == "time_base":
+        await _warn_of_large_segments(cluster, name)
     error = (await alter_configs(cluster, kind, {name: operations}))[name]
     if error is not None:
         raise error
     changed = (*changes.added, *changes.deleted)
     if kind is ConfigResource.GROUP and any("deadletterqueue" in each for each in changed):
         await _warn_of_dead_letter_topic(cluster, name)
+
+
+async def _warn_of_large_segments(cluster: "ClusterClient", broker: str) -> None:
+    from kavka.client.admin.capacity import time_base_warning
+
+    affected = [each for each in await cluster.brokers() if broker in ("", str(each))]
+    if warning := await time_base_warning(cluster, affected):
+        click.echo(f"Warning: {warning}", err=True)
 
 
 async def _warn_of_dead_letter_topic(cluster: "ClusterClient", group: str) -> None:

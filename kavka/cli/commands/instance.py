@@ -252,12 +252,24 @@ def edit(
         public_address=public_address,
     )
     folder = home.find(name)
+    if policy == "time_base":
+        _warn_of_large_segments(folder)
     changed = operations.edit(folder, edits, home.person)
     if changed.work is not None:
         follow(folder, changed)
     if public_address is not None:
         _print_public_access(folder, public_address)
     return 0
+
+
+def _warn_of_large_segments(folder: "Folder") -> None:
+    import asyncio
+
+    from kavka.management.instances.connection import usage
+
+    found = asyncio.run(usage(folder.path, folder.read()))
+    if found is not None and found.time_base_warning:
+        click.echo(f"Warning: {found.time_base_warning}", err=True)
 
 
 @instance.command(name="password")

@@ -75,9 +75,9 @@ def report_task(task: "TaskInfo", as_json: bool) -> int:
         print_json(task)
     else:
         click.echo(sanitize(f"Done: {task_summary(task)}"))
-    if warning := task.parameters.get("warning"):
-        click.echo(f"Warning: {with_context(sanitize(warning))}", err=True)
     result = task.result or {}
+    if warning := task.parameters.get("warning") or result.get("warning"):
+        click.echo(f"Warning: {with_context(sanitize(warning))}", err=True)
     if own := result.get("with_their_own_value"):
         command = with_context("kavka configs --alter --broker ID --delete-config NAME")
         click.echo(

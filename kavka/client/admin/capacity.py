@@ -1,5 +1,7 @@
 """Disk usage of the brokers, and the records that the capacity policy has deleted."""
 
+import asyncio
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -7,10 +9,15 @@ import msgspec
 from kavka.client.admin.audit import AuditQuery, Entry, read_audit
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages.k30007_describe_health import (
+    DescribeHealthRequest,
+    DescribeHealthResponse,
+)
 from kavka.runtime.texts import tr
+from kavka.wire_client import BrokerUnavailable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Iterable, Mapping
 
     from kavka.client.admin.statistics import BrokerReading, Reading
     from kavka.client.connection import ClusterClient, RequestSender
@@ -18,6 +25,8 @@ if TYPE_CHECKING:
 POLICY: Final = "capacity.policy"
 THRESHOLD: Final = "capacity.threshold.percent"
 BUDGET: Final = "capacity.budget.bytes"
+TIME_BASE: Final = "time_base"
+_FORECAST_SECONDS: Final = 3.0  # a broker that hangs must not hold up the change
 _DELETION: Final = "AutomaticDeletion"
 _BROKER_USER: Final = "(broker)"  # user in the audit entries that the broker itself causes
 
@@ -97,6 +106,33 @@ async def describe_capacity(
             volumes.append(msgspec.structs.replace(allowed, room=room))
         rows.append(BrokerCapacity(node, values[POLICY], threshold, budget or None, data, volumes))
     return rows
+
+
+async def time_base_warning(cluster: "RequestSender", brokers: "Iterable[int]") -> str | None:
+    """Return a warning if ``time_base`` would delete records far beyond the oldest tenth.
+
+    Call this before setting the policy, which deletes at once on a full disk.
+    """
+    request = DescribeHealthRequest(skip_disks=True, with_reach=True)
+    reaches: dict[int, int] = {}
+
+    async def read(broker: int) -> None:
+        with suppress(KafkaError, BrokerUnavailable, TimeoutError):
+            async with asyncio.timeout(_FORECAST_SECONDS):
+                response = await cluster.send(request, DescribeHealthResponse, broker)
+            if response.excessive_reach:
+                reaches[broker] = response.excessive_reach
+
+    await asyncio.gather(*map(read, brokers))
+    if not reaches:
+        return None
+    return tr(
+        "The segments on broker %(brokers)s are large, so capacity.policy=time_base starts with "
+        "records from among the oldest %(percent)s %% instead of the oldest tenth, and can empty "
+        "whole partitions",
+        brokers=", ".join(map(str, sorted(reaches))),
+        percent=max(reaches.values()),
+    )
 
 
 def rejecting_brokers(reading: "Reading") -> set[int]:

@@ -229,6 +229,25 @@ async def test_a_late_switch_to_time_base_deletes_within_the_oldest_fifth(is_ske
         assert max(gone) < len(order) / 5
 
 
+@pytest.mark.parametrize(
+    ("configs", "budget", "expected"),
+    [
+        ({"segment_ms": 604_800_001}, 30 * MB, range(95, 101)),  # two logs go, only a tenth
+        ({"segment_ms": 604_800_001}, 300 * MB, [0]),  # they are the oldest tenth by then
+        ({"segment_bytes": 120_000}, 30 * MB, [0]),
+        ({"cleanup_policy": "compact"}, 30 * MB, [0]),
+    ],
+)
+@in_loop
+async def test_the_forecast_finds_segments_that_are_too_large(configs, budget, expected) -> None:
+    async with running(capacity_budget_bytes=budget) as storage:
+        for log in 30 * [storage.log(partition=number, **configs) for number in range(20)]:
+            storage.write(log, 50_000)
+            storage.wait(1000)
+        await storage.guard.check()
+        assert await storage.guard.excessive_reach() in expected
+
+
 @in_loop
 async def test_a_move_between_directories_keeps_segments_small() -> None:
     async with running(log_dirs="/one,/two") as storage:
