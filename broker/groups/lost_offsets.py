@@ -7,11 +7,10 @@ ends at a moment when no client can write.
 
 import asyncio
 from collections.abc import Iterator, Mapping
-from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.coordination.journal import TransactionalProducer
-from kavka.broker.groups.loading import AnyGroup
+from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.offsets.committed import NO_LEADER_EPOCH, CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
@@ -20,8 +19,11 @@ from kavka.runtime.loggers import get_logger
 if TYPE_CHECKING:
     from kavka.broker.groups.coordinator import GroupCoordinator
     from kavka.replication.replicas.replica_manager import ReplicaManager
+    from kavka.storage.producers.state import ProducerState
 
 log = get_logger("kavka.groups")
+
+_WRITES_PER_FLUSH: Final = 500  # without a limit, the first could time out before the flush begins
 
 
 async def lower_offsets(
@@ -30,28 +32,43 @@ async def lower_offsets(
     """Lower all offsets that lie beyond these log ends. Return whether that is on disk."""
     await groups.loaded()
     is_stored = True
+    results: asyncio.Queue[ErrorCode] = asyncio.Queue()
     for owned in groups.registry.partitions():
-        results: asyncio.Queue[ErrorCode] = asyncio.Queue()
-        writes = 0
         producers = replicas.partitions_of(GROUP_METADATA_TOPIC)[owned.index].log.producers
-        for group in list(owned.groups.values()):
-            rewrite = partial(groups.offsets.rewrite, group, done=results.put_nowait)
-            for partition in sorted(group.offsets.partitions() - owned.stale_offsets(group)):
-                for producer_id, value in _lowered(group, partition, ends.get(partition)):
-                    producer = None
-                    if producer_id is not None:
-                        known = producers.get(producer_id)
-                        producer = TransactionalProducer(producer_id, known.epoch if known else 0)
-                    rewrite(partition, value, producer)
+        remaining = sorted(owned.groups)
+        while remaining:
+            writes = 0
+            while remaining and writes < _WRITES_PER_FLUSH:
+                group = owned.groups.get(remaining.pop())
+                if group is None:  # it expired during a flush
+                    continue
+                for partition, value, producer in _corrections(owned, group, producers, ends):
+                    groups.offsets.rewrite(group, partition, value, producer, results.put_nowait)
                     writes += 1
-        for _ in range(writes):
-            is_stored &= await results.get() is ErrorCode.NONE
+            for _ in range(writes):
+                is_stored &= await results.get() is ErrorCode.NONE
     if not is_stored:
         log.error(
             "Failed to store the lowered offsets. Groups that do not commit before the next "
             "restart may skip new records"
         )
     return is_stored
+
+
+def _corrections(
+    owned: GroupPartition,
+    group: AnyGroup,
+    producers: "ProducerState",
+    ends: Mapping[TopicPartition, int],
+) -> Iterator[tuple[TopicPartition, CommittedOffset, TransactionalProducer | None]]:
+    """Yield the commits to write for a group, each with the producer of its open transaction."""
+    for partition in sorted(group.offsets.partitions() - owned.stale_offsets(group)):
+        for producer_id, value in _lowered(group, partition, ends.get(partition)):
+            producer = None
+            if producer_id is not None:
+                known = producers.get(producer_id)
+                producer = TransactionalProducer(producer_id, known.epoch if known else 0)
+            yield partition, value, producer
 
 
 def _lowered(

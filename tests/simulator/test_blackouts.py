@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from kavka.broker.groups.offset_manager import OffsetManager
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from tests.simulator.blackouts import client
@@ -188,6 +189,25 @@ def test_a_kill_lowers_no_offset_even_after_an_earlier_power_loss():
     restart(site, "coordinators")
     site.run(application.commit("input", 100))
     restart(site)
+    assert site.run(application.committed("input")) == 100
+
+
+def test_lowering_many_offsets_may_take_longer_than_the_commit_timeout(monkeypatch):
+    site, application = with_unsynced_tail()
+    for number in range(600):
+        monkeypatch.setattr(client, "GROUP", f"group-{number}")
+        site.run(application.commit("input", 4))
+    rewrite = OffsetManager.rewrite
+
+    def slow_rewrite(*arguments, **options):
+        site.world.now += 0.009
+        rewrite(*arguments, **options)
+
+    monkeypatch.setattr(OffsetManager, "rewrite", slow_rewrite)
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == 1
+    site.run(application.commit("input", 100))
+    restart(site)  # it would lower again if the last start had failed to
     assert site.run(application.committed("input")) == 100
 
 
