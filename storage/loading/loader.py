@@ -239,7 +239,7 @@ class _Load:
     def settle_losses(self, log: Log, *, is_only_copy: bool) -> int:
         """Cut a torn tail, note what the log's end has lost, and return the bytes cut."""
         witnesses, confirmed = self._witnesses, self._confirmed_start
-        log.deleted_before = min(log.log_start_offset, max(confirmed, 0))
+        log.limit_deleted_before(max(confirmed, 0))
         try:
             cut_bytes = cut_tear(log, witnesses, is_only_copy=is_only_copy)
             self._is_restarted |= apply_start_offset(

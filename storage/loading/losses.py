@@ -90,8 +90,8 @@ def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Ev
         outcome = "it was ignored"
     else:
         outcome = "the records below it are hidden but kept"
-        log.log_start_offset = log.high_watermark = checkpointed
-        log.producers.on_log_start(checkpointed)
+        log.advance_high_watermark(checkpointed)
+        log.raise_start(checkpointed)
     logger.warning(
         "The log did not confirm its start offset, so %s partition=%s file=%s offset=%d "
         "log_end_offset=%d",

@@ -82,7 +82,7 @@ def settle_head(log: Log, witnesses: Witnesses, checkpointed_start: int) -> None
         if witnesses.orphans or not may_have_expired:
             _report(log)
     elif bound is not None and log.deleted_before == first:
-        log.deleted_before = min(bound, first)
+        log.limit_deleted_before(bound)
     log.files.update_notes()
 
 
@@ -163,7 +163,7 @@ def restart_after_lost_head(log: Log, offset: int, deleted_before: int) -> None:
     with log.health.during("truncate"):
         _write_marker(log, offset, deleted_before)
     truncate_fully(log, offset)
-    log.deleted_before = deleted_before
+    log.limit_deleted_before(deleted_before)
 
 
 def inherit_head(copy: Log, original: Log) -> None:

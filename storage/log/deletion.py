@@ -163,10 +163,7 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
             )
     if had_damage:
         save_damage(log.fs, log.directory, log.segments)
-    first = log.segments.first.base_offset
-    if first > log.deleted_before:
-        log.start_at(first)
-    log.recovery_point = max(log.recovery_point, first)
+    log.start_at_first_segment()
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
     deletions[-1].add(set_old_snapshots_aside(log, reach))
     if log.on_flush_due is not None:  # the leader epochs must show that this was no loss

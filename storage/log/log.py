@@ -80,9 +80,12 @@ class SegmentSwap(Protocol):
 class Log:
     """The log of one partition replica.
 
-    Invariant: ``log_start_offset <= last_stable_offset <= high_watermark <= log_end_offset``. The
-    log end offset is the next offset to be written. All records below ``recovery_point`` have been
-    flushed.
+    Only this class assigns the offsets, and it keeps them in this order::
+
+        deleted_before <= log_start_offset <= last_stable_offset <= high_watermark <= log_end_offset
+
+    The log end offset is the next offset to be written. All records below ``recovery_point`` have
+    been flushed. It is at most the log end offset, and may lie on either side of the others.
     """
 
     __slots__ = (
@@ -607,6 +610,11 @@ class Log:
             self.health.handle_error(error, "read")
             return None
 
+    def age_records(self) -> None:
+        """Count the records from before the previous call as old, so that reads verify them."""
+        self.old_before = self.aging_before
+        self.aging_before = self.log_end_offset
+
     def found_damage(self, path: str, found: Damage) -> None:
         """Log and store a damaged range of the segment file ``path``, and notify the owner."""
         report_damage(self.topic_partition, path, found, self.log_end_offset)
@@ -645,6 +653,17 @@ class Log:
         self.raise_start(offset)
         self.leader_epochs.truncate_from_start(offset)
 
+    def start_at_first_segment(self) -> None:
+        """Raise the offsets to the first segment, after the older ones were deleted on purpose."""
+        first = self.segments.first.base_offset
+        if first > self.deleted_before:
+            self.start_at(first)
+        self.recovery_point = max(self.recovery_point, first)
+
+    def limit_deleted_before(self, offset: int) -> None:
+        """Note that no record at or past ``offset`` is known to have been deleted on purpose."""
+        self.deleted_before = min(self.deleted_before, offset)
+
     def raise_start(self, offset: int) -> None:
         """Raise the log start offset to at least ``offset``, and notify the owner."""
         self.log_start_offset = max(offset, self.log_start_offset)
@@ -660,6 +679,11 @@ class Log:
         self.deleted_before = min(self.deleted_before, offset)
         self.high_watermark = max(self.log_start_offset, min(self.high_watermark, offset))
         self.leader_epochs.truncate_from_end(offset)
+
+    def restart_at(self, offset: int) -> None:
+        """Start and end the log at ``offset``, after all of its records were removed."""
+        self.log_start_offset = self.deleted_before = self.recovery_point = offset
+        self.end_at(offset)
 
     # -- flushing and closing ---------------------------------------------------------------
 

@@ -169,8 +169,7 @@ def truncate_fully(log: Log, offset: int) -> None:
         log.savepoints.truncate_to(0)
         log.producers.reset(offset)
         log.leader_epochs.clear()
-        log.log_start_offset = log.deleted_before = log.recovery_point = offset
-        log.end_at(offset)
+        log.restart_at(offset)
         _notify_owner(log, deletions)
 
 

@@ -283,7 +283,7 @@ class Scrubber:
         while True:
             await asyncio.sleep(TICK_SECONDS)
             async for each in iterate_timed([*directory.logs], self._clock.monotonic):
-                each.old_before, each.aging_before = each.aging_before, each.log_end_offset
+                each.age_records()
 
     def must_verify(self, log: Log, part: FetchSlice) -> bool:
         """Return whether to verify a slice before it is sent. If so, call :meth:`charge` later.
