@@ -3,7 +3,7 @@
 This is Kafka's ``Partition``. It does no I/O except on its log, and its clock is injected. The
 replica manager reports events to it and acts on the results.
 
-Three offsets describe a replica, and ``high watermark <= durable end <= log end`` always holds:
+Three offsets describe a replica, and none exceeds the first:
 
 * The *log end* is the next offset to be written.
 * The *durable end* is the offset up to which this replica counts its records as stored. With the
@@ -11,10 +11,14 @@ Three offsets describe a replica, and ``high watermark <= durable end <= log end
   ``flush.messages=n`` it is at most ``n - 1`` records past the last flushed one. It also stays
   before an unflushed batch with the *sync flag*, which the broker sets on its own writes if other
   logs rely on them. A follower reports its durable end to the leader as its fetch offset.
-* The *high watermark* is the smallest durable end in the ISR. Consumers read up to it, and
+* The *high watermark* rises to the smallest durable end in the ISR. Consumers read up to it, and
   ``acks=-1`` waits for it. It does not advance while the ISR is smaller than
   ``min.insync.replicas``, so replicas that leave the ISR then remain eligible leader replicas (see
   :mod:`kavka.replication.partitions.isr`).
+
+The high watermark can exceed a replica's durable end. A follower outside the ISR adopts the
+leader's before it has flushed. On any replica, the durable end falls when ``flush.messages`` is
+lowered, and a sync flag takes it back to the recovery point until the next flush.
 """
 
 from collections.abc import Container, Iterable, Sequence
@@ -161,7 +165,11 @@ class Partition:
         """The followers, while this broker leads."""
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
-        self.sync_end = 0  # the log end offset after the last append with the sync flag
+        self.sync_end = 0
+        """The log end offset after the last append with the sync flag.
+
+        A truncation can leave it past the log end, which only causes extra flushes.
+        """
         self.repair = RepairState()
         self.traffic = PartitionTraffic()
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
@@ -252,6 +260,12 @@ class Partition:
         self._set_leader(leader_id, leader_epoch)
         self.remotes = {}
         self._sort_remotes()
+
+    def switch_log(self, log: Log) -> None:
+        """Continue in the same role with a newly loaded copy of the log."""
+        self.log = log
+        if self.is_leader:  # loading drops an epoch that has no records
+            log.leader_epochs.assign(self.leader_epoch, log.log_end_offset)
 
     def mark_deleted(self, *, elsewhere: bool) -> None:
         """Stop serving this replica. With ``elsewhere``, the partition lives on other brokers."""

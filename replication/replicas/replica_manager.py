@@ -636,7 +636,7 @@ class ReplicaManager:
         partition = self.find(*new.topic_partition)
         if partition is None or partition.log is not old:
             return
-        partition.log = new
+        partition.switch_log(new)
         if partition.is_leader:
             partition.advance_high_watermark()
             if partition.flush_due:
