@@ -12,6 +12,8 @@ from kavka.client.admin.topics import list_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.health import assess
 from kavka.client.diagnostics.health_checks import Facts
+from kavka.management.tasks import reassignment as task
+from kavka.management.tasks.job import TaskFailure
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.replicas import move_progress
 from kavka.wire_client import BrokerClient
@@ -64,6 +66,22 @@ def test_an_interrupted_command_reports_the_moves_that_continue():
     cluster.run(waves._clean_up(client_of(4), running, None, observer))
     (warning,) = observer.warn.call_args.args
     assert "could not be cancelled: 1, such as t-0" in warning
+
+
+def test_a_cancelled_task_reports_a_move_that_has_continued():
+    cluster = with_two_in_sync()
+    kill(cluster, 1)
+    stored = mock.Mock(parameters={"topics": {"t": {0: [1, 2, 4]}}}, withdrawn={}, checkpoint={})
+
+    async def undo():
+        with pytest.raises(TaskFailure, match="could not be cancelled"):
+            await task.KIND.undo(mock.Mock(cluster=client_of(4), task=stored))
+
+    undoing = cluster.outside.start(undo())
+    pass_time(cluster, 2)
+    start(cluster, 1, 2)
+    cluster.wait(undoing.done)
+    undoing.result()
 
 
 def test_a_partition_that_copies_nothing_is_not_throttled():

@@ -85,6 +85,14 @@ def test_a_copy_is_named_as_the_cause_of_a_short_isr(copied, names_copy, blames_
     assert ("disk and network" in advice) == blames_disk
 
 
+def test_a_replica_that_is_being_added_is_not_missing() -> None:
+    short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[1, 2], expected_replicas=2)
+    reports = {**ALL, 1: report(1, short_isrs=[short])}
+    assert not_ok(facts(reports)) == {}
+    del reports[2]  # it has failed, but is still in the ISR
+    assert "t-0" in assess(facts(reports)).checks.under_replicated.partitions
+
+
 def test_the_report_of_a_deposed_leader_is_ignored() -> None:
     short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[2])
     observed = facts({**ALL, 2: report(2, short_isrs=[short])})
