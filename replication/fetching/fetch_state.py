@@ -40,6 +40,7 @@ class PartitionFetchState:
         "leader_end_offset",
         "leader_epoch",
         "max_batch_epoch",
+        "must_store_epochs",
         "not_before",
         "partition",
         "stage",
@@ -55,6 +56,7 @@ class PartitionFetchState:
         self.stage = FetchStage.COMPARE
         self.failures = 0  # consecutive
         self.first_fetch = 0  # responses to fetches with a lower number are ignored
+        self.must_store_epochs = False  # before the next fetch
         self.not_before = 0.0  # monotonic seconds
         self.leader_end_offset = -1  # the leader's high watermark in its last response
         self.leader_deleted_before = -1  # from its last error, if its log starts later than that

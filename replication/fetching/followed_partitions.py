@@ -170,6 +170,7 @@ class FollowedPartitions:
             self._ready(state)
             return
         state.stage = FetchStage.SETTLE
+        state.must_store_epochs |= always
         self._changed[state.topic_partition] = None  # or the leader would resend the records
         self._context.replicas.sync(state.partition, partial(self._settled, state))
 
@@ -179,7 +180,9 @@ class FollowedPartitions:
         if state.partition.log.offline is not None:
             state.stage = FetchStage.FAILED
             return
-        self.settle(state, always=state.partition.log.leader_epochs.dirty)  # the flush may fail
+        state.partition.note_flush()
+        state.must_store_epochs &= state.partition.log.leader_epochs.dirty  # the flush may fail
+        self.settle(state, always=state.must_store_epochs)
 
     def _ready(self, state: PartitionFetchState) -> None:
         state.first_fetch = self._requests

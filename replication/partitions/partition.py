@@ -378,6 +378,15 @@ class Partition:
                 self.sync_end = log.log_end_offset
                 return
 
+    def note_flush(self) -> None:
+        """Stop waiting for the batches with the sync flag, if a flush has put them on disk.
+
+        On a full volume, the recovery point can stay behind them for lack of a leader epoch
+        checkpoint. Log recovery restores those epochs, so the coordinators need not wait.
+        """
+        if self.sync_end and self.log.unsynced.records_synced_to >= self.sync_end:
+            self.sync_end = 0
+
     def advance_high_watermark(self) -> bool:
         """Advance the leader's high watermark if possible; return whether it moved.
 

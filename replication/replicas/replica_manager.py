@@ -307,6 +307,7 @@ class ReplicaManager:
         self._logs.flusher.request(partition.log, self._flushed, partition)
 
     def _flushed(self, partition: Partition) -> None:
+        partition.note_flush()
         if partition.is_leader:
             partition.advance_high_watermark()
             if partition.flush_due and partition.log.offline is None:  # for example on a full disk

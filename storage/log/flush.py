@@ -46,6 +46,7 @@ class FlushJob:
         "_unsynced",
         "_wait",
         "error",
+        "has_synced_records",
         "is_transient",
         "offset",
         "rolls",
@@ -61,6 +62,7 @@ class FlushJob:
         self.savepoint: PendingSavepoint | None = None  # written once all else is durable
         self.error: OSError | None = None  # set by run()
         self.is_transient = False  # the error is transient (a full disk, say) and no data was lost
+        self.has_synced_records = False  # even if the job failed after that
         self._fs = fs
         self.segments: list[Segment] = []  # in offset order, up to the active segment
         self._unsynced: deque[Segment] = deque()
@@ -260,12 +262,19 @@ class FlushJob:
         self._prepare()
         while self._unsynced:
             self._sync_next_segments(is_synced=is_synced)
+        epochs_error = None
         if self._epochs is not None and not is_synced:
-            with self._retriable():
+            try:
                 self._write_epochs(*self._epochs)
+            except OSError as error:
+                epochs_error = error  # the records' directory entries need no space, so go on
         for path in self._directories:
             if not (self._detached or is_synced):
                 self._fs.sync_dir(path)
+        self.has_synced_records = True
+        if epochs_error is not None:
+            self.is_transient = is_transient(epochs_error)
+            raise epochs_error
         if self.savepoint is not None:
             if is_synced:  # until the next volume sync, a power loss may leave only the older one
                 self.savepoint.syncs_file = self.savepoint.syncs_names = False

@@ -32,6 +32,7 @@ class UnsyncedState:
         "_rolls",
         "_syncing_after",
         "_truncations",
+        "records_synced_to",
         "wait_for_checkpoints",
     )
 
@@ -51,6 +52,8 @@ class UnsyncedState:
         self._truncations = 0
         self._full: dict[Segment, None] = {}  # rolled, but their files are not completed yet
         self._job: FlushJob | None = None  # the running job
+        self.records_synced_to = 0
+        """The end of the last flush's records, which are on disk even if its checkpoint failed."""
         self.wait_for_checkpoints: Callable[[], None] | None = None
         """Callback that blocks until the checkpoints requested by a truncation are written."""
 
@@ -75,6 +78,7 @@ class UnsyncedState:
     def truncated(self) -> None:
         """Record a truncation, so that a running flush does not advance the recovery point."""
         self._truncations += 1
+        self.records_synced_to = 0
 
     def rolled(self, full: Segment) -> None:
         """Record that the segment ``full`` was rolled, and stop it from accepting records."""
@@ -149,6 +153,8 @@ class UnsyncedState:
         """Apply a job's result; return whether all records below ``job.offset`` are durable."""
         if self._job is job:
             self._job = None
+        if job.has_synced_records and job.truncations == self._truncations:
+            self.records_synced_to = job.offset
         if job.error is not None:
             if job.syncs_names:
                 self.mark_new_entry()

@@ -38,7 +38,7 @@ def test_the_whole_matrix(name, shape):
 
 
 def restart(site, fate=None):
-    """Restart a standalone broker after a power loss with ``fate``, or else after a kill."""
+    """Restart all brokers after a power loss with ``fate``, or else the first after a kill."""
     if fate is None:
         site.nodes[1].kill(power=False)
     else:
@@ -131,6 +131,25 @@ def test_a_broker_without_a_disk_syncs_nothing(monkeypatch):
     assert synced_topics(site, pipeline.work()) == []
     assert synced_topics(site, pipeline.commit("input", 0)) == []
     assert synced_topics(site, pipeline.produce("_schemas", b"schema")) == []
+
+
+@pytest.mark.parametrize("brokers", [1, 3])
+def test_a_sync_needs_no_space_for_the_checkpoint_of_a_new_leader_epoch(brokers):
+    site = Site(brokers, 0)
+    application = prepared(Pipeline(site, 1))
+    site.run(application.commit("input", 2))
+    restart(site, "records")
+    site.sleep(3)
+    site.run(application.commit("input", 3))
+    for node in site.nodes.values():
+        node.fill_disk()
+    site.run(application.commit("input", 1))
+    offsets = TopicPartition(GROUP_METADATA_TOPIC, 0)
+    assert all(node.log(offsets).unflushed for node in site.nodes.values()), "no flush has failed"
+    for node in site.nodes.values():
+        node.free_disk()
+    restart(site, "records")
+    assert site.run(application.committed("input")) == 1
 
 
 # -- offsets that outlive their records ---------------------------------------------------------
