@@ -192,13 +192,13 @@ class FileSystem:
         """Make the kernel remember a closed file's write errors while the result is referenced."""
         return platform.pin_file(file.fileno()) if type(file) is File else None
 
-    def require_spare_descriptors(self) -> None:
-        """Raise OSError if descriptors are nearly used up.
+    def require_spare_descriptors(self, count: int = _SPARE_DESCRIPTORS) -> None:
+        """Raise OSError unless ``count`` descriptors are free.
 
         Call this before an operation that opens files and cannot be abandoned halfway.
         """
         with contextlib.ExitStack() as opened:
-            for _ in range(_SPARE_DESCRIPTORS):
+            for _ in range(count):
                 opened.callback(os.close, os.open(os.devnull, os.O_RDONLY))
 
     def file_size(self, file: File) -> int:

@@ -59,6 +59,8 @@ __all__ = ["AppendInfo", "AppendOrigin", "FetchSlice", "Log", "SegmentDeletion"]
 
 log = get_logger("kavka.storage.log.log")
 
+_ROLL_DESCRIPTORS: Final = 3  # the new segment, and the indexes of the previous one
+
 # Writes offset, (unchanged) length and leader epoch in one call; batch.stamp() needs two.
 _stamp: Final = Struct(">qii").pack_into
 _new_tuple: Final = tuple.__new__  # three times as fast as a named tuple's own constructor
@@ -469,7 +471,8 @@ class Log:
     def _try_roll(self, now_ms: int, base_offset: int) -> None:
         """Roll, or after a transient error, leave the active segment ready for the append."""
         try:
-            self.fs.require_spare_descriptors()  # the flush after a failure would need some too
+            # Beforehand, because the flush after a failed roll would need descriptors too.
+            self.fs.require_spare_descriptors(_ROLL_DESCRIPTORS)
             self.roll(now_ms, base_offset)
         except (OSError, KafkaError) as error:
             self.health.require_online()
