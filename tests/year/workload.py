@@ -142,8 +142,8 @@ class Workload:
         for topic in ("events", "rare"):
             found = set(self._read(topic))
             retention_ms = self._retention_ms
-            # A segment takes records for a week, and expires with its newest record.
-            age_max_ms = retention_ms + 8 * DAY * 1000
+            # Each day's records have a segment of their own, and retention runs once a day.
+            age_max_ms = retention_ms + 2 * DAY * 1000
             assert self._newer(topic, retention_ms) <= found <= self._newer(topic, age_max_ms)
         state = self._read("state")
         assert set(state) <= set(self._written["state"])
