@@ -15,6 +15,14 @@ from tests.long_parts import PARTS, part_of
 
 LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of all other tests
 TEARDOWN_SECONDS = 300  # after a timeout
+CHECKED_FOR_INVARIANTS = (
+    "tests/simulator/",
+    "tests/unit/broker/groups/",
+    "tests/unit/broker/share/",
+    "tests/unit/broker/transactions/",
+    "tests/unit/replication/",
+    "tests/unit/storage/",
+)
 _TERMINAL = pytest.StashKey[int]()
 
 # Failed assertions in these helpers show their values, as those in tests do.
@@ -32,6 +40,20 @@ pytest.register_assert_rewrite(
 def fresh_log_rate_limit() -> None:
     """Keep the log lines of earlier tests from suppressing those of this one."""
     RATE_LIMIT.reset()
+
+
+@pytest.fixture(autouse=True)
+def checked_invariants(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Fail a test in which a log, partition or coordinator violates its invariants."""
+    if not request.node.nodeid.startswith(CHECKED_FOR_INVARIANTS):
+        yield
+        return
+    from tests.invariants.hooks import collect_violations
+
+    with collect_violations() as violations:
+        yield
+    if violations:
+        pytest.fail(violations[0], pytrace=False)
 
 
 @pytest.fixture(scope="module", autouse=True)

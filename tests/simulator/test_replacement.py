@@ -243,6 +243,7 @@ def test_an_interrupted_replacement_loses_nothing(event, monkeypatch):
     assert has_live_keys(cluster, 3)
     if event == "elected":
         partition, log = node.partition(TP), cluster.log(3)
+        partition.isr.members = [3]  # as in an unclean election
         node.process.loop.call_soon(partition.become_leader, partition.leader_epoch)
         pass_time(cluster, 2)
         assert cluster.log(3) is log and not any(node.process.broker.logs.mover)

@@ -320,9 +320,13 @@ def test_the_copy_does_not_end_inside_a_batch_that_awaits_its_flush(monkeypatch)
     append(cluster, (b"first", b"of the new epoch"))
     inside = cluster.log(3).log_end_offset + 2
     durable_end = Partition.durable_end.fget
+
+    def held_on_the_leader(partition):
+        end = durable_end(partition)
+        return min(end, inside) if partition.is_leader else end
+
     with monkeypatch.context() as slow_flush:
-        held = property(lambda each: min(durable_end(each), inside))
-        slow_flush.setattr(Partition, "durable_end", held)
+        slow_flush.setattr(Partition, "durable_end", property(held_on_the_leader))
         append(cluster, *((b"%d" % number, b"value") for number in range(10)))
         start(cluster, 1)
         pass_time(cluster, 5)
