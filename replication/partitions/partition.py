@@ -166,7 +166,7 @@ class Partition:
         self.deleted = False  # the replica on this broker was stopped or deleted
         self.elsewhere = False  # if deleted: whether the partition still exists on other brokers
         self.sync_end = 0
-        """The log end offset after the last append with the sync flag.
+        """The log end offset after the last append with the sync flag, or 0 once it is flushed.
 
         A truncation can leave it past the log end, which only causes extra flushes.
         """

@@ -307,6 +307,7 @@ def test_the_rack_aware_selector_directs_a_consumer_to_its_own_rack() -> None:
 def test_a_follower_serves_records_as_soon_as_they_are_committed() -> None:
     """The follower learns a new high watermark at once, not with the next records."""
     cluster = Cluster(replica_selector_class=RACK_AWARE, replica_fetch_wait_max_ms="1900")
+    cluster.network.delay = lambda: 0.001  # without the random stalls
     for number in range(5):
         waiting = cluster.outside.start(cluster.fetch(2, number, "rack2", 1500))
         cluster.world.run(cluster.world.now + 0.05)
