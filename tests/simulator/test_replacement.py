@@ -402,6 +402,7 @@ def test_a_rebuild_does_not_mix_two_states_of_compaction(lost, policy):
         cluster.nodes[number].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
     append(cluster, (b"gone", None), (b"too", b"<beside>"))
     churn(cluster)
+    cluster.wait(lambda: cluster.log(2).swap is None)  # or the start replaces the spoiled segment
     kill(cluster, 2)
     cluster.nodes[2].settings |= {"log.cleanup.policy": policy, "log.cleaner.enable": "false"}
     spoil(cluster, 2, b"<neighbour>" if lost == "value" else b"<beside>")
