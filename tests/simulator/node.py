@@ -80,6 +80,7 @@ class Node:
         self.fs = PowerLossFileSystem(self.clock.wall_ms)
         self._capacity = self.fs.capacity
         self.process: Process | None = None
+        self.producer_ids_from_clock = False
         self.starts = 0
         self.boots = 0  # times the machine has booted
         self.mounts = 0  # times its disks were remounted
@@ -226,6 +227,7 @@ class Process:
             open_store=open_store,
             open_socket=lambda family, kind: cast("object", ListeningSocket(self.loop)),
             mount_id=lambda path: str(node.mounts),
+            producer_ids_from_clock=node.producer_ids_from_clock,
         )
         return Assembly(BrokerConfig(node.settings), machine)
 

@@ -24,8 +24,10 @@ from kavka.protocol.messages import k76_share_group_heartbeat as k76
 from kavka.protocol.messages import k78_share_fetch as k78
 from kavka.protocol.messages import k79_share_acknowledge as k79
 from kavka.protocol.records.batch import (
+    BatchHeader,
     Record,
     build_batch,
+    crc_ok,
     iter_batches,
     iter_records,
     read_header,
@@ -41,7 +43,7 @@ from tests.simulator.world import START_MS
 GROUP = "group"
 SYNCED = {"flush.messages": "1"}
 TOPIC_RESOURCE, GROUP_RESOURCE = 2, 32
-PAUSE = 0.05
+GAP = 0  # the acknowledgement type of an offset without a record
 
 
 def errors_in(value: Any) -> Iterator[int]:
@@ -59,13 +61,17 @@ def errors_in(value: Any) -> Iterator[int]:
 class Client:
     """A client of topics with one partition, and of one group."""
 
+    group = GROUP
+    pause = 0.05  # seconds between attempts
+    retriable = RETRIABLE
+
     def __init__(self, site: Site) -> None:
         self.site = site
 
     async def connect(self, topic: str | None) -> BrokerClient:
         """Connect to the leader of ``topic``, or else to the first broker."""
         while (node := self.site.leader(topic) if topic else self.site.nodes[1]) is None:
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(self.pause)
         return await self.site.network.connect(node.broker_id, 3.0)
 
     async def exchange(self, link: BrokerClient, request: Any, kind: Any, version: int) -> Any:
@@ -87,9 +93,9 @@ class Client:
                 with suppress(BrokerUnavailable), closing(await self.connect(topic)) as link:
                     return await self.exchange(link, request, kind, version)
             except KafkaError as error:
-                if error.code not in RETRIABLE:
+                if error.code not in self.retriable:
                     raise
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(self.pause)
 
     async def create(self, name: str, configs: dict[str, str], replicas: int = 3) -> bytes:
         topic = k19.CreatableTopic(
@@ -112,15 +118,19 @@ class Client:
 
     async def find_coordinators(self) -> None:
         for key_type in (0, 1):
-            request = k10.FindCoordinatorRequest(key=GROUP, key_type=key_type)
+            request = k10.FindCoordinatorRequest(key=self.group, key_type=key_type)
             await self.call(None, request, k10.FindCoordinatorResponse, 2)
 
+    def records_of(self, value: Any) -> list[Record]:
+        """Return the records of the batch that ``produce`` sends for ``value``."""
+        return [Record(0, START_MS, b"key", value)]
+
     async def produce(
-        self, topic: str, value: bytes, name: str | None = None, version: int = 7, **producer: Any
+        self, topic: str, value: Any, name: str | None = None, version: int = 7, **producer: Any
     ) -> int:
-        """Write a record with ``acks=all`` and return its offset."""
-        record = Record(0, START_MS, b"key", value)
-        data = k00.PartitionProduceData(records=build_batch([record], base_offset=0, **producer))
+        """Write a batch with ``acks=all`` and return its offset."""
+        batch = build_batch(self.records_of(value), base_offset=0, **producer)
+        data = k00.PartitionProduceData(records=batch)
         request = k00.ProduceRequest(
             transactional_id=name,
             acks=-1,
@@ -142,39 +152,46 @@ class Client:
             data = response.responses[0].partitions[0]
             if data.last_stable_offset > end:
                 return [each for each in committed_values(data) if each != b"end"]
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(self.pause)
         raise AssertionError(f"a transaction hangs in {topic}")
 
     async def commit(self, topic: str, offset: int) -> None:
         partition = k08.OffsetCommitRequestPartition(committed_offset=offset)
         topics = [k08.OffsetCommitRequestTopic(name=topic, partitions=[partition])]
-        request = k08.OffsetCommitRequest(group_id=GROUP, topics=topics)
+        request = k08.OffsetCommitRequest(group_id=self.group, topics=topics)
         await self.call(OFFSETS, request, k08.OffsetCommitResponse, 7)
 
     async def committed(self, topic: str) -> int:
         """Return the group's stable offset, or -1 if it has none."""
         topics = [k09.OffsetFetchRequestTopic(name=topic, partition_indexes=[0])]
-        request = k09.OffsetFetchRequest(group_id=GROUP, topics=topics, require_stable=True)
+        request = k09.OffsetFetchRequest(group_id=self.group, topics=topics, require_stable=True)
         response = await self.call(OFFSETS, request, k09.OffsetFetchResponse, 7)
         return response.topics[0].partitions[0].committed_offset
 
     async def delete_group(self) -> None:
-        request = k42.DeleteGroupsRequest(groups_names=[GROUP])
+        request = k42.DeleteGroupsRequest(groups_names=[self.group])
         await self.call(OFFSETS, request, k42.DeleteGroupsResponse, 1)
 
 
 def committed_values(data: k01.PartitionData) -> Iterator[bytes]:
+    return (each.value for _, records in committed_batches(data) for each in records)
+
+
+def committed_batches(data: k01.PartitionData) -> Iterator[tuple[BatchHeader, list[Record]]]:
+    """Yield each batch's header, and those of its records that an application gets."""
     content = bytes(data.records or b"")
-    aborted = {(each.producer_id, each.first_offset) for each in data.aborted_transactions or ()}
+    aborted = sorted(data.aborted_transactions or (), key=lambda each: each.first_offset)
     hidden = set()
-    for position, _, _ in iter_batches(content):
+    for position, size, _ in iter_batches(content):
         header = read_header(content, position)
-        if (header.producer_id, header.base_offset) in aborted:
-            hidden.add(header.producer_id)
+        if not crc_ok(content, position, size):
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"corrupt batch at {header.base_offset}")
+        while aborted and aborted[0].first_offset < header.next_offset:
+            hidden.add(aborted.pop(0).producer_id)
         if header.is_control:
             hidden.discard(header.producer_id)
-        elif header.producer_id not in hidden:
-            yield from (each.value for each in iter_records(content, position, header, 1 << 20))
+        is_visible = not header.is_control and header.producer_id not in hidden
+        yield header, [*iter_records(content, position, header, 1 << 20)] if is_visible else []
 
 
 class TransactionalProducer(Client):
@@ -199,7 +216,7 @@ class TransactionalProducer(Client):
         }
         self._sequences: dict[str, int] = {}
 
-    async def send(self, topic: str, value: bytes) -> None:
+    async def send(self, topic: str, value: Any) -> int:
         if not self.is_v2:
             request = k24.AddPartitionsToTxnRequest(
                 v3_and_below_transactional_id=self.name,
@@ -209,11 +226,12 @@ class TransactionalProducer(Client):
             await self.call(TRANSACTIONS, request, k24.AddPartitionsToTxnResponse, 3)
         sequence = self._sequences.get(topic, 0)
         batch = {"base_sequence": sequence, "transactional": True, **self.identity}
-        await self.produce(topic, value, self.name, 12 if self.is_v2 else 7, **batch)
-        self._sequences[topic] = sequence + 1
+        offset = await self.produce(topic, value, self.name, 12 if self.is_v2 else 7, **batch)
+        self._sequences[topic] = sequence + len(self.records_of(value))
+        return offset
 
     async def send_offset(self, topic: str, offset: int) -> None:
-        sender = {"transactional_id": self.name, "group_id": GROUP, **self.identity}
+        sender = {"transactional_id": self.name, "group_id": self.group, **self.identity}
         if not self.is_v2:
             adding = k25.AddOffsetsToTxnRequest(**sender)
             await self.call(TRANSACTIONS, adding, k25.AddOffsetsToTxnResponse, 3)
@@ -234,11 +252,13 @@ class TransactionalProducer(Client):
 class ShareConsumer(Client):
     """A member of a share group, with a new share session for each poll."""
 
+    wait_ms = 1000
+
     def __init__(self, site: Site, topic: str, topic_id: bytes, member_id: str) -> None:
         super().__init__(site)
         self.topic = topic
         self.topic_id = topic_id
-        self.member = {"group_id": GROUP, "member_id": member_id}
+        self.member = {"group_id": self.group, "member_id": member_id}
 
     async def join(self) -> None:
         """Wait until the member has an assignment."""
@@ -257,12 +277,12 @@ class ShareConsumer(Client):
                 closing(await self.connect(self.topic)) as link,
             ):
                 return await self._poll(link, process)
-            await asyncio.sleep(PAUSE)
+            await asyncio.sleep(self.pause)
 
     async def _poll(self, link: BrokerClient, process: Any) -> None:
         wanted = k78.FetchTopic(topic_id=self.topic_id, partitions=[k78.FetchPartition()])
         request = k78.ShareFetchRequest(
-            max_wait_ms=1000, min_bytes=1, max_records=100, topics=[wanted], **self.member
+            max_wait_ms=self.wait_ms, min_bytes=1, max_records=100, topics=[wanted], **self.member
         )
         response = await self.exchange(link, request, k78.ShareFetchResponse, 2)
         batches = []
@@ -270,7 +290,7 @@ class ShareConsumer(Client):
             values = dict(values_of(bytes(data.records or b"")))
             for each in data.acquired_records:
                 offsets = range(each.first_offset, each.last_offset + 1)
-                kinds = [process(values[offset]) for offset in offsets]
+                kinds = [process(values[at]) if at in values else GAP for at in offsets]
                 batches.append(
                     k79.AcknowledgementBatch(
                         first_offset=offsets[0], last_offset=offsets[-1], acknowledge_types=kinds

@@ -49,6 +49,8 @@ class Site:
             number: Node(self.world, number, self.network, self.zookeeper, SETTINGS | shape | given)
             for number in range(1, brokers + 1)
         }
+        for node in self.nodes.values():
+            node.producer_ids_from_clock = True
         self.synced: list[str] = []  # the path of each fdatasync
         self.on_step: Callable[[], None] = lambda: None
         """Called at each fdatasync, and after each response to an application."""
@@ -101,15 +103,18 @@ class Site:
     def cut_power(self, fate: str) -> None:
         """Stop all brokers. ``fate`` names the files that keep their unsynced writes."""
         for node in self.nodes.values():
-            if not node.is_up:
-                continue
-            for path, file in files_of(node.fs.root):
-                outcome = FATES[fate](path, self.world.random)
-                if outcome == KEPT:
-                    file.sync()
-                elif outcome == LOST:
-                    file.forget_unsynced()
-            node.kill(power=True)
+            if node.is_up:
+                self.decide_fates(node, fate)
+                node.kill(power=True)
+
+    def decide_fates(self, node: Node, fate: str) -> None:
+        """Decide which of a broker's files keep their unsynced writes in the crash that follows."""
+        for path, file in files_of(node.fs.root):
+            outcome = FATES[fate](path, self.world.random)
+            if outcome == KEPT:
+                file.sync()
+            elif outcome == LOST:
+                file.forget_unsynced()
 
     def power_on(self, but: Node | None = None) -> None:
         """Start the stopped brokers, in a random order."""

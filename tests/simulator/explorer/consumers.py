@@ -1,0 +1,160 @@
+"""A committing consumer and a share consumer, which enter what they get into the model."""
+
+from collections import defaultdict
+from contextlib import suppress
+from random import Random
+
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages import k01_fetch as k01
+from kavka.protocol.messages import k23_offset_for_leader_epoch as k23
+from kavka.wire_client import BrokerClient
+from tests.simulator.blackouts.client import ShareConsumer, committed_batches
+from tests.simulator.explorer import rules
+from tests.simulator.explorer.model import BrokenPromise, Ledger
+from tests.simulator.explorer.process import CONSUMER, EARLIEST, Client, Process, fetch_request
+from tests.simulator.explorer.producers import CLEARTEXT
+from tests.simulator.share_groups import ACCEPT
+
+
+class Consumer(Process):
+    """A ``read_committed`` consumer that detects truncation by leader epochs (KIP-320)."""
+
+    def forget(self) -> None:
+        # by topic and leader epoch, the offset up to which it has read
+        self._read_to: dict[str, dict[int, int]] = defaultdict(dict)
+
+    async def consume(self, ledger: Ledger, rng: Random | None = None) -> bool:
+        """Read to the end of a topic, and commit."""
+        exposures = ledger.exposures
+        read_to = self._read_to[ledger.name]
+        committed = await self._committed(ledger)
+        if read_to:
+            position = await self._validate(ledger.name)
+        else:
+            position = max(committed, 0)
+            ledger.group_may_skip |= ledger.may_have_stale_offset
+        while True:
+            data, position = await self._fetch(ledger.name, position)
+            # A real consumer's fetch would be fenced by its leader epoch or topic id.
+            if not ledger.is_open or ledger.exposures != exposures:
+                return False
+            if not data.records:
+                await self._commit(ledger, position)
+                return True
+            for header, records in committed_batches(data):
+                self._process(ledger, [each for each in records if each.offset >= position])
+                position = read_to[header.leader_epoch] = header.next_offset
+
+    async def rewind(self, ledger: Ledger, rng: Random) -> bool:
+        exposures = ledger.exposures
+        committed = await self._committed(ledger)
+        if committed <= 0 or not ledger.is_open or ledger.exposures != exposures:
+            return False
+        self._read_to[ledger.name].clear()
+        await self._commit(ledger, rng.randrange(committed))
+        return True
+
+    def _process(self, ledger: Ledger, records: list) -> None:
+        offsets = rules.identify(ledger, records, self.world.now)
+        rules.check_visible(ledger, rules.Content(offsets))
+        ledger.consumed.update(each.serial for each in offsets)
+
+    async def _committed(self, ledger: Ledger) -> int:
+        found = await self.client.committed(ledger.name)
+        if ledger.is_open:
+            rules.check_position(ledger, found, self.world.now)
+        return found
+
+    async def _commit(self, ledger: Ledger, offset: int) -> None:
+        began_at = self.world.now
+        ledger.position.begin(offset, began_at)
+        await self.client.commit(ledger.name, offset)
+        self.world.note(f"committed {ledger.name}@{offset}")
+        ledger.position.confirm(offset, began_at, may_be_lowered=ledger.may_have_lowered_offsets)
+
+    async def _validate(self, topic: str) -> int:
+        """Return the offset up to which the leader has what this consumer has read."""
+        read_to = self._read_to[topic]
+        while read_to:
+            epoch = max(read_to)
+            partitions = [k23.OffsetForLeaderPartition(leader_epoch=epoch)]
+            topics = [k23.OffsetForLeaderTopic(topic=topic, partitions=partitions)]
+            request = k23.OffsetForLeaderEpochRequest(replica_id=CONSUMER, topics=topics)
+            response = await self.client.call(topic, request, k23.OffsetForLeaderEpochResponse, 3)
+            found = response.topics[0].partitions[0]
+            if found.leader_epoch == epoch:
+                read_to[epoch] = min(read_to[epoch], found.end_offset)
+                return read_to[epoch]
+            del read_to[epoch]
+        return 0
+
+    async def _fetch(self, topic: str, offset: int) -> tuple[k01.PartitionData, int]:
+        """Fetch at ``offset`` or else at the log's start; return the data and the offset used."""
+        while True:
+            request = fetch_request(topic, offset, CONSUMER, 1)
+            try:
+                response = await self.client.call(topic, request, k01.FetchResponse, 11)
+                return response.responses[0].partitions[0], offset
+            except KafkaError as error:
+                if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
+                    raise
+            self._read_to[topic].clear()
+            offset = await self.client.list_offset(topic, EARLIEST)
+
+
+def share_group_of(topic: str) -> str:
+    return f"workers of {topic}"
+
+
+class _TopicDeleted(Exception):
+    """Ends the retries of a member whose topic id is no longer valid."""
+
+
+class _Member(Client, ShareConsumer):
+    wait_ms = 100
+
+    def __init__(self, process: Process, ledger: Ledger) -> None:
+        self.group = share_group_of(ledger.name)
+        self._ledger = ledger
+        self._batch: list[bytes] = []  # of the latest attempt to poll
+        member_id = f"member {next(process.model.serials)}"
+        super().__init__(process.site, ledger.name, process.site.topic_id(ledger.name), member_id)
+
+    async def connect(self, topic: str | None) -> BrokerClient:
+        if not self._ledger.is_open:
+            raise _TopicDeleted
+        self._batch = []
+        return await super().connect(topic)
+
+    async def accept_some(self) -> bool:
+        """Poll once, and return whether there were records."""
+        exposures = self._ledger.share_exposures
+        await self.poll(self._process)
+        if self._ledger.share_exposures == exposures:
+            self._ledger.accepted.update(self._batch)
+        return bool(self._batch)
+
+    def _process(self, value: bytes) -> int:
+        if value.startswith(CLEARTEXT) and value in self._ledger.accepted:
+            raise BrokenPromise(f"accepted record delivered again: {value.strip()} of {self.topic}")
+        self._ledger.delivered.add(value)
+        self._batch.append(value)
+        return ACCEPT
+
+
+class Worker(Process):
+    """A member of each topic's share group, which accepts all records."""
+
+    def forget(self) -> None:
+        self._members: dict[Ledger, _Member] = {}
+
+    async def work(self, ledger: Ledger, rng: Random | None = None) -> bool:
+        if ledger not in self._members:
+            self._members[ledger] = _Member(self, ledger)
+        member = self._members[ledger]
+        has_worked = False
+        with suppress(_TopicDeleted):
+            await member.join()
+            while await member.accept_some():
+                has_worked = True
+        return has_worked

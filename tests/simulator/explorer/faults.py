@@ -1,0 +1,205 @@
+"""Failures of processes, machines, disks and links. Each returns whether it has happened."""
+
+import errno
+import os
+from collections.abc import Callable
+from functools import partial
+from random import Random
+from typing import NamedTuple
+
+from tests.simulator import restores
+from tests.simulator.blackouts.site import FATES
+from tests.simulator.explorer.exposure import Loss
+from tests.simulator.explorer.features import DAY, HOUR, THREE_HOSTS
+from tests.simulator.explorer.model import Ledger, Model
+from tests.simulator.node import Node
+from tests.simulator.store import Backup
+from tests.support.power_loss_fs import PowerLossFileSystem
+
+_DURATIONS = (0.05, 0.05, 1.0, 3.0, 3.0, 8.0, 30 * DAY)  # the last one needs the step ``heal``
+
+
+class Snapshot(NamedTuple):
+    disk: PowerLossFileSystem
+    store: Backup  # which a standalone broker has on that disk
+    configs: dict[Ledger, dict[str, str]]
+
+
+class Faults:
+    """The injector of faults, each of which ends after a random time."""
+
+    def __init__(self, model: Model) -> None:
+        self.model = model
+        self.site = model.site
+        self.snapshots: dict[Node, Snapshot] = {}
+        self._ends: list[Callable[[], None]] = []
+
+    def _end_later(self, rng: Random, end: Callable[..., None], *arguments: object) -> None:
+        # Nothing happens while the only broker is away.
+        seconds = rng.choice(_DURATIONS[:3] if self.site.is_standalone else _DURATIONS)
+        self._ends.append(partial(end, *arguments))
+        self.site.operator.call_later(seconds, self._end, self._ends[-1])
+
+    def _end(self, end: Callable[[], None]) -> None:
+        if end in self._ends:
+            self._ends.remove(end)
+            end()
+
+    def heal(self, *_: object) -> bool:
+        ends, self._ends = self._ends, []
+        for end in ends:
+            end()
+        return bool(ends)
+
+    def start(self, node: Node) -> None:
+        if node.is_up and node.process.stopping:
+            self.site.operator.call_later(0.1, self.start, node)
+        node.start_unless_up()
+
+    def halt(self, node: Node) -> None:
+        if node.is_up:
+            node.kill(power=False)
+        if self.site.is_standalone:  # its store ends with its process
+            for session in [*self.site.zookeeper.sessions]:
+                self.site.zookeeper.expire(session)
+
+    # -- processes and machines -----------------------------------------------------------------
+
+    def kill(self, node: Node, rng: Random) -> bool:
+        if not node.is_up:
+            return False
+        self.halt(node)
+        self._end_later(rng, self.start, node)
+        return True
+
+    def stop(self, node: Node, rng: Random) -> bool:
+        if not node.is_ready:
+            return False
+        node.process.stopping = True
+        node.process.loop.start(node.process.stop())
+        self._end_later(rng, self.start, node)
+        return True
+
+    def pause(self, node: Node, rng: Random) -> bool:
+        if not node.is_running:
+            return False
+        node.process.loop.pause()
+        self._end_later(rng, node.process.loop.resume)
+        return True
+
+    def cut_power(self, node: Node, rng: Random) -> bool:
+        """Cut the power of a broker's machine."""
+        if self.site.shape != THREE_HOSTS:
+            return self.black_out(node, rng)
+        self._lose_power(node, rng.choice([*FATES]))
+        self._end_later(rng, self.start, node)
+        return True
+
+    def black_out(self, _: Node, rng: Random) -> bool:
+        fate = rng.choice([*FATES])
+        for node in self.site.nodes.values():
+            self._lose_power(node, fate)
+            self.site.operator.call_later(rng.uniform(0.01, 0.5), self.start, node)
+        return True
+
+    def _lose_power(self, node: Node, fate: str) -> None:
+        self.halt(node)
+        self.site.decide_fates(node, fate)
+        node.drop_writes(remount=True)
+        node._boot()
+        self.model.fail(node, Loss.UNSYNCED)
+
+    # -- disks ----------------------------------------------------------------------------------
+
+    def fill_disk(self, node: Node, rng: Random) -> bool:
+        node.fill_disk()
+        self._end_later(rng, node.free_disk)
+        return True
+
+    def fail_disk(self, node: Node, rng: Random) -> bool:
+        """Fail one log directory, after which ``Node`` restarts the broker."""
+        if not node.is_ready:
+            return False
+        directories = node.process.broker.logs.directories
+        error = OSError(errno.EIO, os.strerror(errno.EIO))
+        node.process.loop.call_soon(directories.failed, rng.choice([*directories]), error)
+        self.model.fail(node, Loss.UNSYNCED)
+        return True
+
+    def replace_disk(self, node: Node, rng: Random) -> bool:
+        self.halt(node)
+        node.replace_disk()
+        self.model.fail(node, Loss.ANYTHING)
+        self._end_later(rng, self.start, node)
+        return True
+
+    def take_snapshot(self, node: Node) -> None:
+        """Copy a broker's disk during a restart."""
+        if not node.is_ready:
+            return
+        self.halt(node)
+        store = self.site.zookeeper.back_up()
+        self.snapshots[node] = Snapshot(restores.snapshot(node), store, self._configs())
+        node.start()
+
+    def _configs(self) -> dict[Ledger, dict[str, str]]:
+        return {each: dict(each.configs) for each in self.model.ledgers.values()}
+
+    def restore(self, node: Node, rng: Random) -> bool:
+        """Restore a snapshot from before the broker's last start."""
+        if node not in self.snapshots or not node.is_ready:
+            return False
+        snapshot = self.snapshots.pop(node)
+        if self.site.is_standalone and snapshot.configs != self._configs():
+            return False  # the model cannot return to earlier topics
+        self.halt(node)
+        restores.restore_disk(node, snapshot.disk)
+        self.model.fail(node, Loss.ANYTHING)
+        if self.site.is_standalone:
+            self.site.zookeeper.restore(snapshot.store)
+            self.site.zookeeper.note_states()
+        self._end_later(rng, self.start, node)
+        return True
+
+    # -- links ----------------------------------------------------------------------------------
+
+    def cut_link(self, node: Node, rng: Random) -> bool:
+        other = rng.choice([each for each in self.site.nodes if each != node.broker_id])
+        self.site.network.cut(node.broker_id, other)
+        self._end_later(rng, self.site.network.heal, node.broker_id, other)
+        return True
+
+    def cut_zookeeper(self, node: Node, rng: Random) -> bool:
+        self.site.zookeeper.cut.add(node.broker_id)
+        self._end_later(rng, self.site.zookeeper.cut.discard, node.broker_id)
+        return True
+
+    def isolate(self, node: Node, rng: Random) -> bool:
+        """Cut a broker off from all but its clients."""
+        for other in self.site.nodes.keys() - {node.broker_id}:
+            self.site.network.cut(node.broker_id, other)
+            self._end_later(rng, self.site.network.heal, node.broker_id, other)
+        return self.cut_zookeeper(node, rng)
+
+    def reset_connections(self, node: Node, rng: Random) -> bool:
+        links = [each for each in self.site.network.links if node.broker_id in each.ends]
+        for link in links:
+            link.reset()
+        if node.is_ready and not self.site.is_standalone:
+            node.process.loop.call_soon(node.process.store.drop)
+        return bool(links)
+
+    # -- time -----------------------------------------------------------------------------------
+
+    def idle_hours(self, _: Node, rng: Random) -> bool:
+        return self.skip(rng.choice((0.1, 2)) * HOUR)
+
+    def idle_days(self, _: Node, rng: Random) -> bool:
+        return self.skip(rng.choice((1.1, 1.1, 8)) * DAY)
+
+    def skip(self, seconds: float) -> bool:
+        """Let time pass at once, as for suspended machines. Each periodic task then runs once."""
+        self.site.write_back()
+        self.model.write_back()
+        self.site.world.now += seconds
+        return True

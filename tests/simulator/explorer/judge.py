@@ -1,0 +1,240 @@
+"""The inspection of a site whose faults have ended."""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from math import inf
+from random import Random
+
+from kavka.protocol.errors import KafkaError
+from kavka.protocol.messages import k09_offset_fetch as k09
+from kavka.protocol.topics import TopicPartition
+from kavka.storage.log.log import Log
+from kavka.wire_client import BrokerUnavailable
+from tests.simulator import agreement
+from tests.simulator.blackouts.client import committed_batches
+from tests.simulator.damage import segment_files
+from tests.simulator.explorer import rules
+from tests.simulator.explorer.consumers import Consumer, Worker
+from tests.simulator.explorer.features import features_in
+from tests.simulator.explorer.model import OFFSETS, BrokenPromise, Ledger, Model
+from tests.simulator.explorer.observer import Observer
+from tests.simulator.explorer.procedures import CHANGED_CONFIGS, Operator
+from tests.simulator.explorer.process import ANY_REPLICA, Client, Process, fetch_request
+from tests.simulator.explorer.producers import CLEARTEXT, PIPELINE_GROUP, Producer, Transactor
+from tests.simulator.explorer.rules import Content
+
+PATIENCE = 90.0  # virtual seconds for each stage of a recovery
+_ATTEMPTS = 20
+
+
+class Judge:
+    """Waits until a site has recovered, and holds it to the model. Raises BrokenPromise."""
+
+    def __init__(self, model: Model, processes: dict[type, Process], observer: Observer) -> None:
+        self._observer = observer
+        self.model = model
+        self.site = model.site
+        self.world = model.site.world
+        self._processes = processes
+        self._client = Client(self.site)
+
+    def inspect(self) -> None:
+        self._until("no recovery", self._unfinished_work)
+        if self.model.transactions:
+            self._do(Transactor, Transactor.initialize)
+        ledgers = self.model.ledgers.values()
+        for ledger in ledgers:
+            self._write_to(ledger)
+        self._until("no recovery", self._unfinished_work)
+        self._until("replicas stay behind", self._lagging_replicas)
+        self._until("hanging transaction", self._open_transactions)
+        self._until("wrong config", self._wrong_configs)
+        # Any topic can reveal the outcome of a transaction, so all are read first.
+        contents = {ledger: self._read_replicas(ledger) for ledger in ledgers}
+        for ledger, copies in contents.items():
+            self._check_records(ledger, copies)
+            self._check_groups(ledger)
+            self._learn(ledger, copies[0])
+        for each in self.model.transactions:
+            each.finished_at = min(each.finished_at, self.world.now)
+
+    # -- recovery -------------------------------------------------------------------------------
+
+    def _until(self, promise: str, problems: Callable[[], Iterable[str]]) -> None:
+        began = self.world.now
+        while problem := next(iter(problems()), None):
+            waited = self.world.now - began
+            if waited > PATIENCE:
+                raise BrokenPromise(f"{promise}: {problem}")
+            self.site.sleep(0.05 + waited / 5)
+
+    def _do(self, kind: type, job: Callable, *arguments: object) -> None:
+        process = self._processes[kind]
+        process.submit(partial(job, process, *arguments))
+        self._until("no recovery", self._busy_clients)
+
+    def _busy_clients(self) -> Iterator[str]:
+        return (f"{each.loop.name} is stuck" for each in self._processes.values() if each.jobs)
+
+    def _unfinished_work(self) -> Iterator[str]:
+        if not all(node.is_ready for node in self.site.nodes.values()):
+            yield "a broker does not start"
+        for topic in self.model.replicas:
+            if (state := self.site.state(topic)) and state.wiped:  # as the manual advises
+                self.site.run(self._processes[Operator].elect_unclean(topic))
+        for node in self.site.nodes.values():
+            if not node.is_ready or node.process.broker.logs.directories.offline_reasons():
+                yield f"a disk of broker {node.broker_id} is offline"
+        yield from (each for each in agreement.differences(self.site) if "-stray" not in each)
+        yield from self._busy_clients()
+
+    def _write_to(self, ledger: Ledger) -> None:
+        """Write new records, which take the offsets of any lost ones."""
+        acknowledged = self.site.counts["records acknowledged"]
+        for _ in range(_ATTEMPTS):
+            self._do(Producer, Producer.produce, ledger, Random(len(ledger.writes)))
+            if self.site.counts["records acknowledged"] > acknowledged:
+                return
+            self.site.sleep(1)
+        raise BrokenPromise(f"no recovery: {ledger.name} rejects records")
+
+    def _logs(self, topic: str) -> dict[int, Log]:
+        tp = TopicPartition(topic, 0)
+        return {number: self.site.nodes[number].log(tp) for number in self.site.replicas(topic)}
+
+    def _lagging_replicas(self) -> Iterator[str]:
+        for topic in self.model.replicas:
+            logs = [*self._logs(topic).values()]
+            if not all(logs) or any(log.is_damaged for log in logs):
+                yield f"a log is missing or damaged among {logs}"
+            elif len({end for log in logs for end in (log.log_end_offset, log.high_watermark)}) > 1:
+                yield str(logs)
+
+    def _open_transactions(self) -> Iterator[str]:
+        for topic in self.model.replicas:
+            if all(each.is_whole for each in self.model.transactions if topic in each.topics):
+                for number, log in self._logs(topic).items():
+                    if log.last_stable_offset < log.high_watermark:
+                        yield f"{topic}@{log.last_stable_offset} on broker {number}"
+
+    def _wrong_configs(self) -> Iterator[str]:
+        for ledger in self.model.ledgers.values():
+            for number, log in self._logs(ledger.name).items():
+                if (found := features_in(log.config)) != set(ledger.topic.features):
+                    yield f"{ledger.name} is {sorted(found)} on broker {number}"
+                for name in CHANGED_CONFIGS:
+                    value = str(getattr(log.config, name.replace(".", "_")))
+                    is_expected = value == ledger.configs.get(name, value)
+                    if not is_expected and (name, value) not in ledger.unconfirmed_configs:
+                        yield f"{ledger.name} has {name}={value} on broker {number}"
+
+    # -- records --------------------------------------------------------------------------------
+
+    def _read_replicas(self, ledger: Ledger) -> list[Content]:
+        return [self._read(ledger, number) for number in self.site.replicas(ledger.name)]
+
+    def _read(self, ledger: Ledger, number: int) -> Content:
+        records, hangs_from = self.site.run(self._fetch_patiently(ledger.name, number))
+        content = Content(rules.identify(ledger, records, self.world.now), hangs_from)
+        rules.check_visible(ledger, content)
+        return content
+
+    async def _fetch_patiently(self, topic: str, number: int) -> tuple[list, float] | None:
+        for _ in range(_ATTEMPTS):
+            try:
+                return await self._fetch_all(topic, number)
+            except (BrokerUnavailable, KafkaError) as error:  # retention or a repair may be at work
+                failure = error
+            await asyncio.sleep(1)
+        return self.world.violation(f"unreadable replica: {topic} on broker {number}, {failure}")
+
+    async def _fetch_all(self, topic: str, number: int) -> tuple[list, float]:
+        log = self._logs(topic)[number]
+        offset = log.log_start_offset
+        found = []
+        hangs_from = inf
+        while offset < log.high_watermark:
+            if offset >= log.last_stable_offset:
+                hangs_from = min(hangs_from, offset)
+            request = fetch_request(topic, offset, ANY_REPLICA, int(hangs_from == inf))
+            data = (await self._client.call_once(number, request, 11)).responses[0].partitions[0]
+            if not data.records:
+                raise BrokerUnavailable(f"no records at offset {offset}")
+            for header, records in committed_batches(data):
+                if header.base_offset >= data.last_stable_offset:
+                    hangs_from = min(hangs_from, header.base_offset)
+                found += [each for each in records if each.offset >= offset]
+                offset = header.next_offset
+        return found, hangs_from
+
+    def _check_records(self, ledger: Ledger, copies: list[Content]) -> None:
+        for content in copies:
+            rules.check_complete(ledger, content, self.world.now)
+            if ledger.name not in self._observer.announced:
+                rules.check_no_loss(ledger, content, self.world.now)
+        logs = self._logs(ledger.name)
+        start = max(log.log_start_offset for log in logs.values())
+        if all(each.hangs_from == inf for each in copies):
+            values = [rules.latest_values(ledger, each, start) for each in copies]
+            if any(each != values[0] for each in values):
+                raise BrokenPromise(f"replicas differ: {ledger.name} has {values} on {[*logs]}")
+        if "encrypted" in ledger.topic.features:
+            for number, log in logs.items():
+                files = segment_files(self.site.nodes[number], log.topic_partition)
+                if any(CLEARTEXT in each.content() for each in files):
+                    raise BrokenPromise(f"unencrypted record: {ledger.name} on broker {number}")
+
+    def _learn(self, ledger: Ledger, content: Content) -> None:
+        """Promise the records that all replicas have now, whatever was known of them before."""
+        for write, offset in content.offsets.items():
+            if write.may_be_lost or write.offset is None:
+                write.may_be_lost = False
+                write.offset = offset
+                write.stored_at = self.world.now
+        for write in ledger.writes.values():
+            if write.may_be_lost and write.offset is not None:
+                self.site.counts["verdict absent after a permitted loss"] += 1
+            elif write.is_promised:
+                fate = "kept" if write in content.offsets else "deleted by a policy or request"
+                self.site.counts[f"verdict {fate}"] += 1
+
+    # -- groups ---------------------------------------------------------------------------------
+
+    def _check_groups(self, ledger: Ledger) -> None:
+        if self.model.transactions:
+            topics = [k09.OffsetFetchRequestTopic(name=ledger.name, partition_indexes=[0])]
+            request = k09.OffsetFetchRequest(group_id=PIPELINE_GROUP, topics=topics)
+            response = self.site.run(
+                self._client.call(OFFSETS, request, k09.OffsetFetchResponse, 7)
+            )
+            found = response.topics[0].partitions[0].committed_offset
+            rules.check_transactional_position(ledger, found, self.world.now)
+        if self.site.counts["step consume"]:
+            self._until("consumer skipped", partial(self._unconsumed, ledger))
+        if ledger.delivered and not ledger.share_group_may_skip:
+            self._until("share group skipped", partial(self._undelivered, ledger))
+
+    def _due(self, ledger: Ledger) -> list:
+        """Return the records that the leader still has, and that no reader may have skipped."""
+        content = self._read(ledger, self.site.node("leader", ledger.name).broker_id)
+        return [
+            write
+            for write, offset in content.offsets.items()
+            if offset < content.hangs_from
+            and (write.transaction is None or write.transaction.is_whole)
+            and not rules.may_be_deleted(ledger, write, offset, content, self.world.now)
+        ]
+
+    def _unconsumed(self, ledger: Ledger) -> Iterator[str]:
+        self._do(Consumer, Consumer.consume, ledger)
+        if not ledger.group_may_skip:
+            for write in self._due(ledger):
+                if write.serial not in ledger.consumed:
+                    yield f"{write} of {ledger.name}"
+
+    def _undelivered(self, ledger: Ledger) -> Iterator[str]:
+        self._do(Worker, Worker.work, ledger)
+        for write in self._due(ledger):
+            if write.value is not None and write.value not in ledger.delivered:
+                yield f"{write} of {ledger.name}"

@@ -1,0 +1,218 @@
+"""What the clients were told, and which of it the guarantees still protect.
+
+The model avoids no failure. ``Model.expose`` is the table in ``docs/reference/guarantees.md``.
+"""
+
+import itertools
+from dataclasses import dataclass, field
+from math import inf
+
+from kavka.protocol.topics import GROUP_METADATA_TOPIC as OFFSETS
+from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC as SHARE_STATE
+from kavka.protocol.topics import TRANSACTION_STATE_TOPIC as TRANSACTIONS
+from tests.simulator.explorer.exposure import Exposure, Loss, Replicas
+from tests.simulator.explorer.features import DAY, HOUR, topic_configs
+from tests.simulator.explorer.schedule import Topic
+from tests.simulator.explorer.site import Site
+from tests.simulator.node import Node
+from tests.simulator.world import InvariantViolation
+
+NO_OFFSET = -1
+DEFAULT_RETENTION = 3 * DAY
+OFFSET_RETENTION = 7 * DAY
+TOMBSTONE_RETENTION = PRODUCER_RETENTION = DAY
+
+
+class BrokenPromise(InvariantViolation):
+    """A violation of the guarantees. The text before its colon names the promise."""
+
+
+@dataclass(eq=False)
+class Transaction:
+    topics: set[str] = field(default_factory=lambda: {TRANSACTIONS})
+    is_synced: bool = True
+    committed: bool | None = False  # None while a commit has no known result
+    finished_at: float = inf  # by then, all its markers were written
+    loss: Loss = Loss.NONE
+
+    @property
+    def is_whole(self) -> bool:
+        return self.loss <= (Loss.UNSYNCED if self.is_synced else Loss.NONE)
+
+
+@dataclass(eq=False)
+class Write:
+    """A record that a producer has sent."""
+
+    serial: int
+    key: bytes
+    value: bytes | None = field(repr=False)
+    sent_at: float
+    transaction: Transaction | None
+    may_be_lost: bool = False
+    offset: int | None = None  # once it was acknowledged or read
+    stored_at: float = inf
+
+    @property
+    def may_be_visible(self) -> bool:
+        owner = self.transaction
+        return owner is None or owner.committed is not False or not owner.is_whole
+
+    @property
+    def is_promised(self) -> bool:
+        """Whether consumers must get it, unless a policy or a request has deleted it."""
+        owner = self.transaction
+        is_committed = owner is None or (owner.committed is True and owner.is_whole)
+        return self.offset is not None and is_committed and not self.may_be_lost
+
+
+class Position:
+    """The offsets that a group outside transactions may have for one partition."""
+
+    def __init__(self) -> None:
+        self.current = {NO_OFFSET}
+        self.unconfirmed: set[int] = set()  # commits without a response
+        self.committed_at = inf
+        self._since_sync = {NO_OFFSET}
+        self._all = {NO_OFFSET}
+        self._synced_at = inf
+        self._loss = Loss.NONE  # since the latest commit began
+
+    def begin(self, offset: int, now: float) -> None:
+        self.expire(now)
+        self.unconfirmed.add(offset)
+        self._all.add(offset)
+        self._loss = Loss.NONE
+        self.committed_at = min(self.committed_at, now)
+
+    def confirm(self, offset: int, began_at: float, *, may_be_lowered: bool) -> None:
+        self.unconfirmed.discard(offset)
+        earlier = (self.current | self.unconfirmed) - {NO_OFFSET}
+        is_first_or_rewind = all(offset < each for each in earlier)
+        if is_first_or_rewind and not may_be_lowered:
+            self._since_sync = set()
+            self._synced_at = began_at
+        self._since_sync.add(offset)
+        self.current = {offset}
+        self.committed_at = began_at
+        self.fall_back(self._loss)
+
+    def fall_back(self, loss: Loss) -> None:
+        self._loss = max(self._loss, loss)
+        if loss is Loss.ANYTHING:
+            self._since_sync |= self._all
+        if loss:
+            self.current |= self._since_sync
+            self.committed_at = min(self.committed_at, self._synced_at)
+
+    def expire(self, now: float) -> None:
+        if now - self.committed_at >= OFFSET_RETENTION:
+            self.current.add(NO_OFFSET)
+
+
+class Ledger:
+    """The history of one topic, from its creation to its deletion."""
+
+    def __init__(self, topic: Topic, since: float) -> None:
+        self.since = since
+        self.topic = topic
+        self.name = topic.name
+        self.is_synced = "synced" in topic.features
+        self.is_compacted = "compacted" in topic.features
+        self.retention = inf if self.is_compacted else DEFAULT_RETENTION
+        if "short-retention" in topic.features:
+            self.retention = HOUR
+        self.configs = topic_configs(topic.features, topic.replicas)
+        self.unconfirmed_configs: set[tuple[str, str]] = set()
+        self.is_open = False  # it exists, and no deletion was requested
+        self.writes: dict[int, Write] = {}  # by serial
+        self.deleted_before = 0
+        self.exposures = 0  # those that may have taken records
+        # the consumer group
+        self.position = Position()
+        self.consumed: set[int] = set()
+        self.may_have_stale_offset = False
+        self.may_have_lowered_offsets = False
+        self.group_may_skip = False
+        # the offsets of transactions, each with the time of its request
+        self.transactional_offsets: list[tuple[Transaction, int, float]] = []
+        self.unconfirmed_transactional_offsets: set[int] = set()
+        self.late_transactional_offsets: set[int] = set()  # sent for a deleted namesake
+        # the share group
+        self.delivered: set[bytes] = set()
+        self.accepted: set[bytes] = set()
+        self.share_exposures = 0
+        self.share_group_may_skip = False
+
+
+class Model:
+    """The ledgers of all topics, and the effect of each failure on them."""
+
+    def __init__(self, site: Site) -> None:
+        self.site = site
+        self.ledgers: dict[str, Ledger] = {}
+        self.transactions: list[Transaction] = []
+        self.producer_ids: set[int] = set()
+        self.serials = itertools.count()
+        self.replicas = {
+            name: Replicas(site, name) for name in (OFFSETS, TRANSACTIONS, SHARE_STATE)
+        }
+        site.watch_states(self.update)
+
+    def add_topic(self, topic: Topic) -> Ledger:
+        """Begin a topic's ledger. Requests for its deleted namesake may still reach it."""
+        ledger = Ledger(topic, self.site.world.now)
+        if old := self.ledgers.get(topic.name):
+            ledger.writes = {n: each for n, each in old.writes.items() if each.offset is None}
+            for each in ledger.writes.values():
+                each.may_be_lost = True
+            ledger.position.unconfirmed = set(old.position.unconfirmed)
+            ledger.may_have_stale_offset = bool(old.position.unconfirmed)
+            ledger.unconfirmed_configs = old.unconfirmed_configs
+            ledger.unconfirmed_transactional_offsets = old.unconfirmed_transactional_offsets
+            ledger.late_transactional_offsets = set(old.unconfirmed_transactional_offsets)
+        self.ledgers[topic.name] = ledger
+        replicas = self.replicas.setdefault(topic.name, Replicas(self.site, topic.name))
+        replicas.may_elect_unclean = "unclean-elections" in topic.features
+        replicas.survives_one_failure &= topic.replicas == 3
+        return ledger
+
+    def fail(self, node: Node, loss: Loss) -> None:
+        for each in self.replicas.values():
+            each.fail(node, loss)
+        self.update()
+
+    def write_back(self) -> None:
+        for each in self.replicas.values():
+            each.write_back()
+
+    def update(self) -> None:
+        for topic, replicas in self.replicas.items():
+            for exposure in replicas.exposures():
+                self.expose(topic, exposure)
+
+    def expose(self, topic: str, exposure: Exposure) -> None:
+        """Give up the promises that the guarantees do not make for this failure."""
+        loss, safe_until = exposure
+        for each in self.transactions:
+            if topic in each.topics and each.finished_at > safe_until:
+                each.loss = max(each.loss, loss)
+        for ledger in self.ledgers.values():
+            if topic == OFFSETS:
+                ledger.position.fall_back(loss)
+            loses_records = topic == ledger.name and (loss is Loss.ANYTHING or not ledger.is_synced)
+            if loses_records:
+                self._expose_records(ledger, exposure)
+            if loses_records or topic in (OFFSETS, SHARE_STATE):
+                ledger.accepted.clear()
+                ledger.share_exposures += 1
+                ledger.share_group_may_skip |= loss is Loss.ANYTHING
+
+    def _expose_records(self, ledger: Ledger, exposure: Exposure) -> None:
+        ledger.exposures += 1
+        for each in ledger.writes.values():
+            each.may_be_lost |= each.stored_at > exposure.safe_until
+        ledger.may_have_lowered_offsets = self.site.is_standalone
+        lowers_offsets = self.site.is_standalone and exposure.loss is Loss.UNSYNCED
+        if not lowers_offsets or ledger.position.unconfirmed:
+            ledger.may_have_stale_offset = True

@@ -1,0 +1,62 @@
+"""Taps inside the brokers, which count what the steps really cause."""
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from unittest import mock
+
+from kavka.broker.health.lost_records import LostRecords
+from kavka.protocol.topics import TopicPartition
+from kavka.replication.repair.repairer import Repairer
+from kavka.storage.compaction.cleaning_pass import CleaningPass
+from kavka.storage.log.log import Log
+from kavka.storage.maintenance import truncated
+from tests.simulator.explorer.site import Site
+from tests.simulator.node import Node
+
+EVENTS = {
+    "roll": (Log, "roll"),
+    "compaction": (CleaningPass, "_commit"),
+    "truncation": (truncated, "truncate_diverged"),
+    "repair or new copy": (Repairer, "start"),
+    "unclean election": (LostRecords, "report_unclean_election"),
+}
+
+
+def _tap(owner: object, name: str, before: Callable[..., None]):
+    original = getattr(owner, name)
+
+    def tapped(*arguments, **options):
+        before(*arguments)
+        return original(*arguments, **options)
+
+    return mock.patch.object(owner, name, tapped)
+
+
+class Observer:
+    """Counts events, and reports a broker that takes an intact log for a damaged one."""
+
+    def __init__(self, site: Site) -> None:
+        self._site = site
+        self.damaged: set[tuple[Node, str]] = set()
+        self.announced: set[str] = set()  # topics that an alarm about lost records has named
+
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        with ExitStack() as stack:
+            for event, target in EVENTS.items():
+                stack.enter_context(_tap(*target, partial(self._count, event)))
+            stack.enter_context(_tap(Log, "found_damage", self._check_damage))
+            stack.enter_context(_tap(LostRecords, "_report", self._note_alarm))
+            yield
+
+    def _note_alarm(self, _: LostRecords, partitions: Iterable[TopicPartition]) -> None:
+        self.announced.update(each.topic for each in partitions)
+
+    def _count(self, event: str, *_: object) -> None:
+        self._site.counts[f"event {event}"] += 1
+
+    def _check_damage(self, log: Log, path: str, found: object) -> None:
+        for node in self._site.nodes.values():
+            if node.fs is log.fs and (node, log.topic_partition.topic) not in self.damaged:
+                self._site.world.violation(f"false damage: {path} on {node.broker_id}, {found}")
