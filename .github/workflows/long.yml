@@ -9,6 +9,9 @@ permissions:
   contents: read
 
 jobs:
+  explore:
+    uses: ./.github/workflows/explore.yml
+
   parts:
     runs-on: ubuntu-latest
     timeout-minutes: 5

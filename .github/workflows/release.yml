@@ -15,6 +15,9 @@ jobs:
   tests:
     uses: ./.github/workflows/test.yml
 
+  explore:
+    uses: ./.github/workflows/explore.yml
+
   packages:
     runs-on: ubuntu-latest
     timeout-minutes: 20
@@ -76,7 +79,7 @@ jobs:
       - run: bash .ci/run --long --part=upgrade
 
   release:
-    needs: [tests, packages, image, upgrade]
+    needs: [tests, explore, packages, image, upgrade]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:

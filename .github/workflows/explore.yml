@@ -1,0 +1,25 @@
+name: Explore
+
+on:
+  workflow_dispatch:
+  workflow_call: # by long.yml and release.yml
+
+permissions:
+  contents: read
+
+jobs:
+  explore:
+    name: Fresh seeds ${{ matrix.worker }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 50
+    strategy:
+      fail-fast: false
+      matrix:
+        worker: [1, 2, 3, 4] # each draws and prints its own first seed
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: python -m pip install -e '.[test]' -c tests/constraints.txt
+      - run: python -m tests.simulator.explorer --seconds 1800
