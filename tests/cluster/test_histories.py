@@ -11,7 +11,7 @@ from tests.histories.history import Outcome
 from tests.histories.workload import Workload
 from tests.support.zookeeper import needs_zookeeper
 
-pytestmark = [pytest.mark.cluster, pytest.mark.crash, pytest.mark.long, needs_zookeeper]
+pytestmark = [pytest.mark.cluster, pytest.mark.crash, needs_zookeeper]
 
 ROUNDS = 40
 
