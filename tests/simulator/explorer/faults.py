@@ -102,6 +102,36 @@ class Faults:
             self.site.operator.call_later(rng.uniform(0.01, 0.5), self.start, node)
         return True
 
+    def crash_later(self, node: Node, rng: Random) -> bool:
+        """Kill a broker or cut its power right after a later fsync or response, even in a start."""
+        fault = rng.choice((self.kill, self.cut_power))
+
+        def disarm() -> None:
+            self.site.on_step = lambda: None
+
+        def crash() -> None:
+            if disarm in self._ends:
+                self.site.world.note(f"{fault.__name__} of broker {node.broker_id}")
+                self.site.counts["step crash-later"] += fault(node, rng)
+
+        for each in self.site.nodes.values():
+            self.site._count_syncs(each.fs)
+        self.site.at_step(rng.randint(1, 15 * len(self.site.nodes)), crash)
+        self._ends.append(disarm)
+        return False
+
+    def take_turns(self, node: Node, rng: Random) -> bool:
+        """Kill the running brokers and start the others. If all are running, keep only one."""
+        running = [each for each in self.site.nodes.values() if each.is_up]
+        returning = [each for each in self.site.nodes.values() if not each.is_up] or [node]
+        for each in running:
+            if each not in returning:
+                self.halt(each)
+                self._ends.append(partial(self.start, each))
+        for each in returning:
+            self.start(each)
+        return True
+
     def _lose_power(self, node: Node, fate: str) -> None:
         self.halt(node)
         self.site.decide_fates(node, fate)
@@ -167,6 +197,26 @@ class Faults:
         other = rng.choice([each for each in self.site.nodes if each != node.broker_id])
         self.site.network.cut(node.broker_id, other)
         self._end_later(rng, self.site.network.heal, node.broker_id, other)
+        return True
+
+    def strand(self, node: Node, rng: Random) -> bool:
+        """Keep the other brokers from fetching a broker's next records, and then kill it."""
+        others = self.site.nodes.keys() - {node.broker_id}
+
+        def admit() -> None:
+            for other in others:
+                self.site.network.admit(other, node.broker_id)
+
+        def crash() -> None:
+            if admit in self._ends:
+                self.site.world.note(f"kill of broker {node.broker_id}")
+                self.kill(node, rng)
+                self._end(admit)
+
+        for other in others:
+            self.site.network.block(other, node.broker_id)
+        self._ends.append(admit)
+        self.site.operator.call_later(rng.choice((1.2, 1.8, 5.0)), crash)
         return True
 
     def cut_zookeeper(self, node: Node, rng: Random) -> bool:

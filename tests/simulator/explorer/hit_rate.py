@@ -16,6 +16,7 @@ from tests.simulator.explorer.swarm import draw
 from tests.simulator.outages import simulate_outages
 from tests.simulator.scenario import Plan, simulate
 
+_SEEDS_PER_LOSS = 100_003  # each loss has its own seeds, and begins with another mode
 _MODES = (
     simulate_compacted,
     simulate_outages,
@@ -62,7 +63,9 @@ def main() -> None:
     for name in [options.only] if options.only else SEARCHES:
         print(f"The {name}, with seeds from {options.first}:")
         hits = [
-            find(each, SEARCHES[name], options.first, options.seconds) for each in options.losses
+            find(each, SEARCHES[name], options.first + index * _SEEDS_PER_LOSS, options.seconds)
+            for index, each in enumerate(LOSSES)
+            if each in options.losses
         ]
         print(f"The {name} found {sum(hits)} of {len(hits)}.")
 
