@@ -237,7 +237,7 @@ class ActiveController:
         """
         outcomes: dict[TopicPartition, Outcome] = {}
         remaining = list(partitions)
-        minimum_of = await self._min_isrs({tp.topic for tp in remaining})
+        minimum_of = await self._elr_minimums({tp.topic for tp in remaining})
         new_topics = {tp.topic for tp in remaining if self.cluster.get(tp).state is None}
         namesakes = await deleted_epochs.read(self.store, new_topics)
         reread: set[TopicPartition] = set()
@@ -473,7 +473,7 @@ class ActiveController:
         ordered += [path for path in last if path in found]
         await self.write_in_parts([Delete(path) for path in ordered])
 
-    async def _min_isrs(self, topics: Iterable[str]) -> dict[str, int]:
+    async def _elr_minimums(self, topics: Iterable[str]) -> dict[str, int]:
         """Return each topic's ``min.insync.replicas``, for computing the ELR.
 
         If the cluster may include Apache Kafka brokers, return 0 for every topic, which disables
@@ -482,6 +482,10 @@ class ActiveController:
         """
         if self.config.has_fixed_protocol:
             return dict.fromkeys(topics, 0)
+        return await self.min_isrs(topics)
+
+    async def min_isrs(self, topics: Iterable[str]) -> dict[str, int]:
+        """Return each topic's ``min.insync.replicas``."""
         ids = {topic: self.cluster.topics[topic].topic_id for topic in topics}
         await self.override_store.load_topics(ids)
         name = "min.insync.replicas"

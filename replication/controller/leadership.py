@@ -211,13 +211,16 @@ class LeaderElector:
         )
 
     async def drop_replicas(
-        self, replicas: Mapping[TopicPartition, Set[int]], batch: RequestBatch
+        self,
+        replicas: Mapping[TopicPartition, Set[int]],
+        minimums: Mapping[TopicPartition, int],
+        batch: RequestBatch,
     ) -> dict[TopicPartition, Outcome]:
         """Take ``replicas``, which are about to be deleted, out of their ISRs and ELRs.
 
         If one of them is the leader, the partition is left without a leader. A partition's outcome
-        is an error if it would lose a complete replica while no other is running and in sync. A
-        replica that is down proves nothing, because it may have lost its disk.
+        is an error if it would lose a complete replica, and keep fewer than its minimum of them.
+        One must also be running and in sync, because a replica that is down may have lost its disk.
         """
 
         def decision(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
@@ -236,6 +239,13 @@ class LeaderElector:
                     ErrorCode.INVALID_REPLICA_ASSIGNMENT,
                     f"Unable to revert partition assignment for {tp.topic}:{tp.partition} "
                     "because it would require an unclean leader election.",
+                )
+            if len(set(state.complete) - dropped) < minimums[tp]:
+                raise KafkaError(
+                    ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                    f"Unable to revert partition assignment for {tp.topic}:{tp.partition} "
+                    "because fewer than min.insync.replicas would have all records. "
+                    "Start the old replicas first.",
                 )
             leader = NO_LEADER if partition.leader in dropped else partition.leader
             return ElectionResult(leader, isr, tuple(dropped))

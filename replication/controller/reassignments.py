@@ -170,7 +170,12 @@ class ReassignmentManager:
             for tp, target in targets.items()
             if (unwanted := set(self._cluster.get(tp).adding) - set(target))
         }
-        outcomes = await self._leadership.drop_replicas(dropped, batch)
+        min_isrs = await self._controller.min_isrs({tp.topic for tp in dropped})
+        minimums = {
+            tp: min(min_isrs[tp.topic], len(self._cluster.get(tp).origin), len(targets[tp]))
+            for tp in dropped
+        }
+        outcomes = await self._leadership.drop_replicas(dropped, minimums, batch)
         origins = {tp: self._cluster.get(tp).origin for tp in targets if outcomes.get(tp) is None}
         outcomes |= await self._assign(
             {tp: _Assignment.between(origin, targets[tp]) for tp, origin in origins.items()}

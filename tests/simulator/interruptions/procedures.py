@@ -75,6 +75,9 @@ PROCEDURES = {
     "shrink": _move("BC", "CA"),
     "cancel": Procedure(do("move", None, None), _is_cancelled, **_BLOCKED),
     "cancel-degraded": _cancel_degraded(),
+    "cancel-second-copy": _cancel_degraded(
+        do("kill", "B"), refusal=ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    ),
     "cancel-last-copy": _cancel_degraded(
         do("kill", "B"), do("kill", "A"), refusal=ErrorCode.INVALID_REPLICA_ASSIGNMENT
     ),

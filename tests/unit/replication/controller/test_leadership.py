@@ -206,8 +206,15 @@ def test_a_reassignment_replaces_a_leader_that_is_down() -> None:
 
 def test_dropping_a_replica_that_never_caught_up_changes_no_state() -> None:
     controller = OnePartition(known := state(NO_LEADER, (), last_known=(1,)), [2, 3])
-    asyncio.run(controller.elector.drop_replicas({TP: {3}}, controller.batch))
+    asyncio.run(controller.elector.drop_replicas({TP: {3}}, {TP: 2}, controller.batch))
     assert controller.partition.state == known
+
+
+@pytest.mark.parametrize(("eligible", "is_dropped"), [((3,), False), ((2, 3), True)])
+def test_eligible_replicas_count_as_complete_when_one_is_dropped(eligible, is_dropped) -> None:
+    controller = OnePartition(state(1, (1,), eligible=eligible), [1])
+    outcomes = asyncio.run(controller.elector.drop_replicas({TP: {3}}, {TP: 2}, controller.batch))
+    assert (outcomes[TP] is None) == is_dropped
 
 
 # -- other elections ------------------------------------------------------------------------
