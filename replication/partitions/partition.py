@@ -225,10 +225,6 @@ class Partition:
         """
         self.replicas, self.adding = list(replicas), len(adding)
         self.isr.assign(isr, eligible, controller_epoch, partition_epoch)
-        if self.node_id in isr:
-            self.is_new_copy = False
-        elif self.node_id in adding or not self.log.size:  # old protocols omit ``adding``
-            self.is_new_copy = True
 
     def become_leader(self, leader_epoch: int) -> None:
         """Become leader. Records appended from now on carry ``leader_epoch`` (KIP-101)."""

@@ -431,8 +431,20 @@ class ReplicaManager:
                 ErrorCode.STALE_CONTROLLER_EPOCH,
                 "the request's leader epoch is not newer than the partition's current leader epoch",
             )
+        self._note_new_copy(partition, topic_id, state)
         self._begin_epoch(partition, state)
         return partition
+
+    def _note_new_copy(
+        self, partition: Partition, topic_id: bytes, state: LeaderAndIsrPartitionState
+    ) -> None:
+        """Make a follower sync before it joins the ISR, if other replicas may then be deleted."""
+        is_moving = bool(state.adding_replicas or state.removing_replicas)
+        may_hide_move = topic_id == ZERO_UUID  # Kafka 2.3's requests have neither ids nor moves
+        if self.node_id in isr_without_elr(state.isr, state.eligible_leader_replicas):
+            partition.is_new_copy = False
+        elif is_moving or may_hide_move or not partition.log.size:
+            partition.is_new_copy = True
 
     def _open_partition(
         self, topic: str, topic_id: bytes, state: LeaderAndIsrPartitionState, config: TopicConfig

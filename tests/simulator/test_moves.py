@@ -34,9 +34,9 @@ def client_of(number):
     return ClusterClient([(host_of(number), PORT)], connect)
 
 
-def with_two_in_sync():
+def with_two_in_sync(**settings):
     """Return a cluster whose move from 1, 2, 3 to 1, 2, 4 waits for 2. Only 1 and 4 are in sync."""
-    cluster = Cluster(machines="abcde", min_insync_replicas="2")
+    cluster = Cluster(machines="abcde", **{"min_insync_replicas": "2", **settings})
     kill(cluster, 2, 3)
     assert reassign(cluster, [1, 2, 4]) == ErrorCode.NONE
     cluster.wait(lambda: cluster.isr() == {1, 4})
@@ -51,11 +51,34 @@ def test_a_cancellation_does_not_rely_on_a_replica_that_is_down(down):
     kill(cluster, *down)
     assert reassign(cluster, None) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
     cluster.nodes[1].replace_disk()
-    start(cluster, *down)
-    cluster.wait(lambda: cluster.isr() == {1, 4})
+    start(cluster, *down, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 3, 4})
     assert reassign(cluster, None) == ErrorCode.NONE
     assert state(cluster).leader == 1
     assert cluster.log(1).log_end_offset == 5
+
+
+@pytest.mark.parametrize("settings", [{}, OLD_PROTOCOL], ids=["default", "protocol 2.3"])
+def test_a_cancellation_leaves_min_insync_replicas_complete(settings):
+    cluster = with_two_in_sync(**settings)
+    for target in (None, [1, 2, 5]):
+        assert reassign(cluster, target) == ErrorCode.INVALID_REPLICA_ASSIGNMENT
+    cluster.nodes[1].kill(power=True)
+    cluster.wait(lambda: cluster.leads(4))
+    assert cluster.log(4).log_end_offset == 5
+
+
+@pytest.mark.parametrize(("minimum", "target"), [("1", None), ("2", [1]), ("2", [1, 4, 5])])
+def test_a_degraded_move_can_be_changed_if_enough_replicas_stay(minimum, target):
+    cluster = with_two_in_sync(min_insync_replicas=minimum)
+    assert reassign(cluster, target) == ErrorCode.NONE
+
+
+def test_a_degraded_move_that_has_copied_nothing_can_be_cancelled():
+    cluster = Cluster(machines="abcd", min_insync_replicas="2", **OLD_PROTOCOL)
+    kill(cluster, 2, 3, 4)
+    assert reassign(cluster, [1, 2, 4]) == ErrorCode.NONE
+    assert reassign(cluster, None) == ErrorCode.NONE
 
 
 def test_an_interrupted_command_reports_the_moves_that_continue():
@@ -156,6 +179,31 @@ def test_a_restart_does_not_skip_the_sync_of_a_copy(victim, monkeypatch):
     cluster.nodes[victim].start()
     cluster.wait(lambda: 4 in cluster.isr(), 60)
     assert not unsynced_offsets(cluster.nodes[4], TP)
+
+
+@pytest.mark.parametrize("settings", [{}, OLD_PROTOCOL], ids=["default", "protocol 2.3"])
+def test_a_copy_that_continues_after_a_restart_is_synced(settings):
+    cluster = Cluster(machines="abcd", replica_fetch_max_bytes="1000", **settings)
+    for _ in range(20):
+        assert cluster.produce(bytes(900)) is ErrorCode.NONE
+    cluster.run(reassignment.begin_reassignment(client_of(1), {TP: [4]}, throttle=1000))
+    pass_time(cluster, 1)
+    assert 0 < cluster.log(4).log_end_offset < 20
+    kill(cluster, 4)
+    cluster.nodes[4].start()
+    cluster.wait(lambda: 4 in cluster.isr(), 60)
+    assert not unsynced_offsets(cluster.nodes[4], TP)
+
+
+def test_an_old_replica_syncs_if_its_return_ends_a_move():
+    cluster = Cluster()
+    produce(cluster, 1)
+    kill(cluster, 3)
+    produce(cluster, 5)
+    assert reassign(cluster, [3]) == ErrorCode.NONE
+    cluster.nodes[3].start()
+    cluster.wait(lambda: 3 in cluster.isr())
+    assert not unsynced_offsets(cluster.nodes[3], TP)
 
 
 def test_a_new_replica_with_a_slow_disk_joins_under_steady_writes(monkeypatch):
