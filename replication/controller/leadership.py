@@ -15,6 +15,7 @@ from kavka.replication.controller.elections import UNKNOWN_END, ElectionResult, 
 from kavka.replication.controller.log_ends import LogEnds
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.request_batch import RequestBatch
+from kavka.replication.znodes import StateNode
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.controller")
@@ -51,12 +52,21 @@ class LeaderElector:
         each partition's replicas, except its ``excluded`` ones.
         """
         before = {tp: self._cluster.get(tp).state for tp in partitions}
-        outcomes = await self._controller.decide(before, decision)
+        # Leaders report ISR changes late, so a choice can rest on a newer state than ``before``.
+        replaced: dict[TopicPartition, StateNode | None] = {}
+
+        def choose(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
+            choice = decision(tp, partition)
+            if choice is not None:
+                replaced[tp] = partition.state
+            return choice
+
+        outcomes = await self._controller.decide(before, choose)
         unreported = []
-        for tp, state in before.items():
+        for tp, known in before.items():
             partition = self._cluster.get(tp)
-            if partition.state is not state and partition.state is not None:
-                leader = partition.state.leader
+            if partition.state is not known and partition.state is not None:
+                leader, state = partition.state.leader, replaced.get(tp)
                 if state and leader not in (NO_LEADER, *state.complete, *state.last_known):
                     self._controller.unclean_elections += 1
                     # The last complete replica reports its own loss before it registers.
@@ -64,7 +74,7 @@ class LeaderElector:
                         unreported.append(tp)
                 skipped = () if excluded is None else excluded[tp]
                 targets = [replica for replica in partition.replicas if replica not in skipped]
-                batch.add_leader_and_isr(targets, tp, is_new=state is None)
+                batch.add_leader_and_isr(targets, tp, is_new=known is None)
         if unreported:
             self.on_unclean_election(unreported)
         return outcomes

@@ -244,3 +244,14 @@ def test_a_shutdown_keeps_a_leader_that_was_elected_meanwhile() -> None:
     controller.stored = state(3, (1, 2, 3))
     asyncio.run(controller.elector.move_leaders_from(1, [TP], controller.batch))
     assert controller.partition.leader == 3
+
+
+def test_electing_a_replica_that_has_just_joined_the_isr_is_not_unclean() -> None:
+    controller = OnePartition(state(1, (1, 3)), [1, 2, 3])
+    controller.stored = state(1, (1, 2, 3))
+    controller.cluster.shutting_down.add(1)
+    reported: list[TopicPartition] = []
+    controller.elector.on_unclean_election = reported.extend
+    asyncio.run(controller.elector.move_leaders_from(1, [TP], controller.batch))
+    assert controller.partition.leader == 2
+    assert (controller.unclean_elections, reported) == (0, [])
