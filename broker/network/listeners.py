@@ -120,7 +120,15 @@ class Listener:
 
     def bind(self) -> None:
         """Bind the address. Raises ListenError."""
-        port = self.endpoint.port
+        self._bind(self.endpoint.port)
+
+    def refuse(self) -> None:
+        """Refuse connections until :meth:`listen`, and keep the port. Raises ListenError."""
+        _, port = self.address
+        self.close()
+        self._bind(port)
+
+    def _bind(self, port: int) -> None:
         try:
             for family, host in bind_addresses(self.endpoint.host, port):
                 self._sockets.append(self._bind_one(family, host, port))

@@ -199,6 +199,10 @@ class SocketServer:
         config.on_replaced(self._on_dynamic_settings)
         config.on_change(LISTENER_SETTINGS, self._on_address_settings)
 
+    def open_listeners(self) -> list[Listener]:
+        """Return the listeners whose address is bound."""
+        return [each for each in self._listeners.values() if each.is_bound]
+
     def exhausted_listeners(self) -> list[str]:
         """Describe each listener to which no new client can connect."""
         return [
@@ -296,7 +300,7 @@ class SocketServer:
 
     def bound(self) -> "list[Endpoint]":
         """Return the listeners with the hosts and ports that are actually bound."""
-        return [_bound(listener) for listener in self._listeners.values() if listener.is_bound]
+        return [_bound(listener) for listener in self.open_listeners()]
 
     def advertised(self) -> "list[Endpoint]":
         """Return the advertised listeners, with empty hosts and port 0 filled in."""

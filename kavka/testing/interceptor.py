@@ -31,7 +31,7 @@ from kavka.testing.faults.sequences import CarriedSequences
 from kavka.testing.messages.error_responses import error_response
 from kavka.testing.messages.request_log import FIRST_PRIVATE_KEY, RESPONSE_BYTES_MAX, RequestLog
 from kavka.testing.messages.starting_points import StartingPoints
-from kavka.testing.messages.targets import ClientRequest, decode_response
+from kavka.testing.messages.targets import INTER_BROKER_LISTENER, ClientRequest, decode_response
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -39,9 +39,6 @@ if TYPE_CHECKING:
     from kavka.broker.network.writer import EncodedResponse
     from kavka.testing.brokers.environment import FixtureClock
     from kavka.testing.chaos.engine import ChaosRun
-
-INTER_BROKER_LISTENER: Final = "BROKERS"
-"""The listener that cluster members use among themselves. Its requests are not intercepted."""
 
 _PRODUCE: Final = 0
 _FETCH: Final = 1
@@ -95,7 +92,7 @@ class Interceptor:
         """End the running chaos, and start another if one is given."""
         ended, self.chaos = self.chaos, chaos
         if ended is not None:
-            ended.is_running = False
+            ended.stop()
 
     @contextmanager
     def resetting(self) -> Iterator[None]:

@@ -100,6 +100,12 @@ class ChaosRun:
         self._outages = Outages(plan, occasions, note, reach, reserve)
         self._deliveries = Deliveries(plan, occasions, note, rebalances, reserve, self._on_delivery)
 
+    def stop(self) -> None:
+        """End the run, and the events that are in progress."""
+        with self._lock:
+            self.is_running = False
+            self._outages.stop()
+
     def adopt_groups(self) -> None:
         """Follow the consumers that are already running, without waiting for their heartbeats."""
         if self._plan.release >= 9:

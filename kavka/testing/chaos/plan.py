@@ -35,6 +35,7 @@ STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
 SLOW_ACK_SECONDS: Final = 2.5
 SLOW_JOIN_SECONDS: Final = 3.0
 LONG_OUTAGE_SECONDS: Final = 65.0  # longer than Java's default.api.timeout.ms and max.block.ms
+REFUSAL_SECONDS: Final = 5.0  # at 8 s, a correct application on kafka-go gives up
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
 _EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)  # for the events since 0.7
@@ -76,6 +77,7 @@ class Event(Enum):
     OFFSETS_EXPIRED = 0.25, "The committed offsets of {} expired while it had no members"
     ADD_PARTITIONS = 0.3, "A partition was added to {}"
     LONG_OUTAGE = 0.0, "{} closed its connections and served nothing for 65 s"
+    REFUSED_CONNECTIONS = 0.0, "{} closed its connections and refused new ones for 5 s"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
@@ -118,7 +120,11 @@ AT_COMMIT: Final = (
 )
 """The events whose occasion is a commit."""
 
-OUTAGES: Final = {Event.RESTART: 2.0, Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS}
+OUTAGES: Final = {
+    Event.RESTART: 2.0,
+    Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS,
+    Event.REFUSED_CONNECTIONS: REFUSAL_SECONDS,
+}
 """The events in which a broker serves nothing, and their seconds."""
 
 AIMABLE: Final = (*AT_COMMIT, *OUTAGES, Event.NO_LEADER)
@@ -137,6 +143,9 @@ _OPTIONAL: Final = frozenset(
     | {Event.ADD_PARTITIONS}
 )
 """The events that a correct test can notice. They are off unless selected."""
+
+_ONLY_BY_NAME: Final = (Event.LONG_OUTAGE, Event.REFUSED_CONNECTIONS)
+"""The events that can outlast the waits of a correct test or client. ``all`` leaves them out."""
 
 
 def parse_event(text: str) -> tuple[Event, int | None]:
@@ -200,7 +209,7 @@ class Selection(NamedTuple):
             return False
         if event in self.named_events():
             return True
-        if event is Event.LONG_OUTAGE:  # tests must be written to wait for it
+        if event in _ONLY_BY_NAME:
             return False
         is_default = not self.events and event not in _OPTIONAL
         return (is_default or ALL in self.events) and event.since <= release

@@ -29,6 +29,10 @@ _LAST_COMMIT: Final = (
     "Only the consumer's last commit met the event. Give it at least two records, and let it "
     "commit at least every 5 s"
 )
+LEFT_GROUP: Final = (
+    "The consumer left its group after the event, and another one went on. If that is how the "
+    "application recovers, it has passed. If that was the next test, give each test its own group"
+)
 _USED_UP: Final = (
     "The event was over before the consumer started. Start the consumer first, or select it by "
     "its client id"
@@ -55,6 +59,7 @@ class Reach:
         self._groups: dict[tuple[str, str | None], set[str]] = {}  # by client id and topic
         self._met: dict[str, dict[Event, bool]] = {}  # by consumer: whether work has followed
         self._open: dict[str, dict[Event, dict[Target, int]]] = {}  # with the commit's offsets
+        self._left: dict[str, set[Event]] = {}  # the events that were open when a member left
         self._received_until: dict[tuple[str, Target], int] = {}  # by consumer and partition
         self._obstacles: dict[tuple[str, Event], str] = {}
 
@@ -143,6 +148,8 @@ class Reach:
                 self.records[name] += records
             for event in self._open.pop(name, ()):
                 self._met[name][event] = True
+            for event in self._left.pop(name, ()):
+                self.explain(event, name, LEFT_GROUP)
 
     def tried(self) -> list[str]:
         """Name the clients that had work after an event."""
@@ -176,7 +183,8 @@ class Reach:
 
     def _on_leave(self, name: str, client_id: str) -> None:
         """Count no more work for a group's events, since the next test may use the same group."""
-        self._open.pop(name, None)
+        if events := self._open.pop(name, None):
+            self._left.setdefault(name, set()).update(events)
         for (client, _), names in self._groups.items():
             if client == client_id:
                 names.discard(name)

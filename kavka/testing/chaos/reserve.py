@@ -20,7 +20,7 @@ _WAIT_SECONDS: Final = 6.5  # longer than the default auto.commit.interval.ms
 _NOTICE_SECONDS: Final = 1.0  # for an application to act on a failed commit
 _RECOVERY_SECONDS: Final = 3.0  # for a client to rejoin or reconnect
 _LONG_RECOVERY_SECONDS: Final = 15.0  # longer than librdkafka's reconnect.backoff.max.ms
-_KEEP_POSITION: Final = (Event.COMMIT_ERROR, Event.RESTART, Event.LONG_OUTAGE)
+_KEEP_POSITION: Final = (Event.COMMIT_ERROR, *OUTAGES)
 
 
 class Reserve:
@@ -106,8 +106,8 @@ class Reserve:
 
     def _begin_wait(self, event: Event, consumer: str) -> None:
         if event in OUTAGES and self._is_control:
-            is_long = event is Event.LONG_OUTAGE
-            seconds = OUTAGES[event] + (_LONG_RECOVERY_SECONDS if is_long else _RECOVERY_SECONDS)
+            backoff = min(OUTAGES[event], _LONG_RECOVERY_SECONDS)  # it doubles during the outage
+            seconds = OUTAGES[event] + max(backoff, _RECOVERY_SECONDS)
         else:
             seconds = _WAIT_SECONDS
             self._awaiting.add(consumer)

@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 TopicNames: TypeAlias = Callable[[bytes], str | None]
 """A function that returns a topic's name, given its id."""
 
+INTER_BROKER_LISTENER: Final = "BROKERS"
+"""The listener that cluster members use among themselves. Its requests are not intercepted."""
+
 HEARTBEAT_APIS: Final = frozenset({"Heartbeat", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat"})
 MEMBERSHIP_APIS: Final = HEARTBEAT_APIS | {"JoinGroup", "SyncGroup", "LeaveGroup"}
 """The APIs whose requests refer to the topics that their group subscribes to."""

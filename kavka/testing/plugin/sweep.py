@@ -225,6 +225,7 @@ class _Sweep:
                 result.untried,
                 gave_up,
                 result.coverage,
+                is_unjudged=result.has_failed and not failures,
             )
 
         def show(progress: str) -> None:

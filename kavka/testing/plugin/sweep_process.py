@@ -58,6 +58,7 @@ class Result(NamedTuple):
     has_own_chaos: bool = False  # the test has started or stopped chaos itself
     missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
     subjects: int = 0  # the topics or groups that can have had an event in turn
+    has_failed: bool = False  # which need not lead to a verdict
     coverage: Coverage = Coverage()
 
 

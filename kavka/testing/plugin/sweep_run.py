@@ -201,6 +201,7 @@ class _Run:
             missed_ports=self._chaos.missed_ports(),
             subjects=sum(each.subjects for each in outcomes),
             coverage=Coverage.of(outcomes),
+            has_failed=bool(errors),
         )
         with self._lock:
             if not self._file.closed:

@@ -63,6 +63,7 @@ class Attempt(NamedTuple):
     untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
     gave_up: str = ""
     coverage: Coverage = Coverage()
+    is_unjudged: bool = False  # it failed, as it may after a write has failed for good
 
     def was_impatient(self, test: str) -> bool:
         """Return whether a test may have failed only because it did not wait for its records."""

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from kavka.testing.chaos.plan import Event, parse_event
+from kavka.testing.chaos.reach import LEFT_GROUP
 from kavka.testing.sweep.findings import (
     ACCEPTED,
     NEW,
@@ -46,6 +47,7 @@ def conclusion(
 ) -> Iterator[str]:
     """Yield the lines of the table, of what the sweep has left out, and of the totals."""
     findings = [Finding(**each) for summary in summaries for each in summary.findings]
+    yield from _unjudged_lines(summaries)
     yield from table(findings)
     yield from omissions
     yield from _idle_lines(summaries)
@@ -53,10 +55,23 @@ def conclusion(
     if optional:
         yield f"Off by default: {', '.join(each for each in map(str, Event) if each in optional)}"
         yield f"  They find other bugs. To try them, add {names.events}=all"
+    if any(each.lacks_refusal for each in summaries):
+        yield "No run refused connections, as a stopped broker does"
+        yield f"  To try that, sweep with {names.events}={Event.REFUSED_CONNECTIONS}"
     for each in accepted:
         if not any(map(each.matches, findings)):
             yield f"No finding matches this line of {names.accept}: {each.line}"
     yield _totals(summaries, findings, unit)
+
+
+def _unjudged_lines(summaries: Sequence[Summary]) -> Iterator[str]:
+    """Show the failures that may be the right reaction to their event."""
+    for summary in summaries:
+        for run, report in summary.unjudged.items():
+            yield report
+            yield f"Failed, not judged: {summary.test} after {run}"
+            yield "  A write failed for good. Check above that the application itself noticed that."
+            yield ""
 
 
 def _idle_lines(summaries: Sequence[Summary]) -> Iterator[str]:
@@ -66,7 +81,8 @@ def _idle_lines(summaries: Sequence[Summary]) -> Iterator[str]:
     tests: dict[tuple[str, str], list[str]] = {}
     for summary in summaries:
         for event, advice in summary.advice.items():
-            key = "Not tried" if event in idle else "Partly tried", advice
+            heading = "Not tried" if event in idle else "Partly tried"
+            key = "Left its group" if advice == LEFT_GROUP else heading, advice
             events.setdefault(key, {})[event] = None
             tests.setdefault(key, []).append(summary.test)
     for (heading, advice), names in sorted(events.items()):
@@ -93,6 +109,8 @@ def _totals(summaries: Sequence[Summary], findings: Sequence[Finding], unit: str
     runs = [len(each.runs) for each in summaries if each.runs]
     parts = [_counted(counts[NEW], "new finding")]
     parts += [f"{counts[each]} {each}" for each in (UNCONFIRMED, ACCEPTED) if counts[each]]
+    if unjudged := sum(len(each.unjudged) for each in summaries):
+        parts.append(f"{unjudged} not judged")
     extent = f"{_counted(sum(runs), 'run')} of {_counted(len(runs), unit)}"
     return f"{', '.join(parts)} in {extent}"
 

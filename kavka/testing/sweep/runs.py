@@ -6,6 +6,7 @@ from functools import cache
 from typing import Final, NamedTuple, TypeAlias
 
 from kavka.testing.chaos.plan import ALL, Event, Selection, parse_event
+from kavka.testing.chaos.reach import LEFT_GROUP
 from kavka.testing.sweep.attempts import AIMED, CONTROL, Attempt, Run
 from kavka.testing.sweep.findings import (
     ACCEPTED,
@@ -48,6 +49,8 @@ class Summary:
     impatient_runs: list[str] = field(default_factory=list)  # whose failures cannot be judged
     findings: list[dict[str, str]] = field(default_factory=list)
     optional_events: list[str] = field(default_factory=list)  # had an occasion, and were not tried
+    lacks_refusal: bool = False  # no run refuses connections, although one could
+    unjudged: dict[str, str] = field(default_factory=dict)  # the reports of such failures, by run
 
 
 class Sweep(NamedTuple):
@@ -80,6 +83,10 @@ class Sweep(NamedTuple):
             return selection._replace(events=events).single_runs(occasions, self.depth)
 
         runs = runs_with(*selection.events)
+        refusal = Event.REFUSED_CONNECTIONS
+        may_expect_outage = not is_limited or selection.allows(Event.RESTART)
+        if may_expect_outage and not selection.allows(refusal):
+            summary.lacks_refusal = bool(runs_with(str(refusal)))
         if is_limited:
             return runs
         runs += [each for each in runs_with() if each not in runs]
@@ -151,12 +158,16 @@ class Sweep(NamedTuple):
             if run.mode == AIMED:
                 first = self._without_side_effects(run, first, attempt)
             summary.has_reached_tests |= _has_reached_tests(run, first)
+            if first.is_unjudged:
+                summary.unjudged[run.name] = first.report
             for each in self._confirm(summary, run, first, attempt):
                 findings[each.test, each.kind] = each, first.report
         reach = _note_reach(summary, run, first)
         reports = dict(findings.values())
         summary.findings += [each._asdict() for each in reports]
         results = dict.fromkeys(f"{each.kind} ({each.status})" for each in reports)
+        if run.name in summary.unjudged:
+            results["failed, not judged"] = None
         return reports, ", ".join(results) or reach
 
     def _without_side_effects(self, run: Run, aimed: Attempt, attempt: Attempter) -> Attempt:
@@ -227,6 +238,8 @@ def _note_reach(summary: Summary, run: Run, attempt: Attempt) -> str:
     is_partly_tried = bool(attempt.coverage.tried) and not attempt.failures
     summary.runs[run.name] = is_partly_tried
     summary.advice[event] = advice
+    if advice == LEFT_GROUP and len(set(attempt.coverage.missed)) == 1:
+        return "passed, but the consumer left its group after the event"
     if not is_partly_tried:
         return "not tried"
     return f"not tried for {first_few(attempt.coverage.missed)}"

@@ -4,6 +4,7 @@ from typing import Final
 
 from kavka.testing.chaos.plan import (
     LONG_OUTAGE_SECONDS,
+    REFUSAL_SECONDS,
     SLOW_ACK_SECONDS,
     SLOW_JOIN_SECONDS,
     STALL_SECONDS,
@@ -15,6 +16,7 @@ _DELAYS: Final = {
     Event.STALL: STALL_SECONDS,
     Event.SLOW_ACK: SLOW_ACK_SECONDS,
     Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS,
+    Event.REFUSED_CONNECTIONS: REFUSAL_SECONDS,
     Event.SLOW_JOIN: SLOW_JOIN_SECONDS,
     # These take one or two of the clients' default heartbeats.
     Event.EARLY_REBALANCE: 3.0,
@@ -24,7 +26,13 @@ _DELAYS: Final = {
 }
 """The seconds by which an event can delay the result of a correct application."""
 
-_EXCUSED: Final = (Event.SLOW_ACK, Event.SLOW_JOIN, Event.EARLY_REBALANCE, Event.LONG_OUTAGE)
+_EXCUSED: Final = (
+    Event.SLOW_ACK,
+    Event.SLOW_JOIN,
+    Event.EARLY_REBALANCE,
+    Event.LONG_OUTAGE,
+    Event.REFUSED_CONNECTIONS,
+)
 """A stall exists to expose short waits, and the broker itself sees them in the other events."""
 
 

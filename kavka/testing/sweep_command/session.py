@@ -142,12 +142,16 @@ class Session:
         report = (
             f"{_end_of_output(result)}\n--- Broker after {run.name} ---\n{result.broker_report}"
         )
-        if not failures or self._aborted.is_set():
+        is_unjudged = result.status != 0 and not failures
+        has_passed = result.status == 0 and not failures
+        if has_passed or self._aborted.is_set():
             result.output.unlink()
         gave_up = verdicts.impatience(run.name, result, failures.values())
         command = self._repeat(f"--events={run.name}")
         coverage = Coverage.of(result.outcomes)
-        return Attempt(failures, has_fired, command, report, result.untried, gave_up, coverage)
+        return Attempt(
+            failures, has_fired, command, report, result.untried, gave_up, coverage, is_unjudged
+        )
 
     def _run(
         self, name: str, seed: int, selection: Selection, limit: Callable[[int], float]
