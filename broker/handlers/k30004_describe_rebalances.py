@@ -6,6 +6,7 @@ from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k30004_describe_rebalances import (
     AwaitedMember,
+    CommitTime,
     DescribeRebalancesRequest,
     DescribeRebalancesResponse,
     RebalanceDescription,
@@ -38,7 +39,15 @@ def handle(
         )
         for each in broker.groups.awaited(body.group_id)
     ]
-    return DescribeRebalancesResponse(error_code=code, rebalances=described, awaited=awaited)
+    response = DescribeRebalancesResponse(
+        error_code=code, rebalances=described, awaited=awaited, now_ms=broker.clock.wall_ms()
+    )
+    if (group := broker.groups.registry.find(body.group_id)) is not None:
+        response.commits = [
+            CommitTime(topic=tp.topic, partition=tp.partition, time_ms=each.commit_timestamp)
+            for tp, each in group.offsets
+        ]
+    return response
 
 
 def error_response(code: ErrorCode, body: DescribeRebalancesRequest) -> DescribeRebalancesResponse:

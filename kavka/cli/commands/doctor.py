@@ -20,6 +20,12 @@ if TYPE_CHECKING:
 @click.command()
 @click.option("--group", metavar="NAME", help="Explain why this consumer group is lagging.")
 @click.option(
+    "--seconds",
+    type=click.IntRange(1, 86_400),
+    metavar="SECONDS",
+    help="Observe the group for this long instead of 6 seconds. Requires --group.",
+)
+@click.option(
     "--broker", type=int, metavar="ID", help="Explain what is causing the load on this broker."
 )
 @click.option(
@@ -43,6 +49,7 @@ def doctor(
     connection: ConnectionOptions,
     console: ConsoleClient,
     group: str | None,
+    seconds: int | None,
     broker: int | None,
     source: str | None,
     port: int | None,
@@ -69,16 +76,24 @@ def doctor(
         raise click.UsageError(
             "--source and --port must be used together, and --user requires both"
         )
+    if seconds is not None and group is None:
+        raise click.UsageError("--seconds requires --group")
     if questions:
         if console.is_explicit or source is not None:
             reject_options(
                 "console" if console.is_explicit else "source",
-                {"bootstrap-server": connection.servers, "command-config": connection.file},
+                {
+                    "bootstrap-server": connection.servers,
+                    "command-config": connection.file,
+                    "seconds": seconds,
+                },
             )
             client = {"source": source, "port": port, "user": user}
             results = _diagnose_via_console(console, group, broker, client)
         else:
-            results = connection.run(lambda cluster: _diagnose_via_brokers(cluster, group, broker))
+            results = connection.run(
+                lambda cluster: _diagnose_via_brokers(cluster, group, broker, seconds)
+            )
         if as_json:
             print_json(results)
         for result in () if as_json else results:
@@ -114,19 +129,20 @@ def _diagnose_via_console(
 
 
 async def _diagnose_via_brokers(
-    cluster: "ClusterClient", group: str | None, broker: int | None
+    cluster: "ClusterClient", group: str | None, broker: int | None, seconds: int | None
 ) -> "list[CheckResult]":
     from kavka.client.admin.configs import ConfigResource, describe_configs
     from kavka.client.admin.topics import metadata
     from kavka.client.diagnostics.broker import diagnose_broker
     from kavka.client.diagnostics.findings import broker_ids, identify
-    from kavka.client.diagnostics.group import diagnose_group
+    from kavka.client.diagnostics.group import SECONDS, diagnose_group
     from kavka.protocol.errors import KafkaError
 
     # Check for Kavka first: Apache Kafka closes the connection on Kavka's own request types.
     if group is not None:
         identity = await identify(cluster, broker_ids(await metadata(cluster)))
-        return await diagnose_group(cluster, group, None if identity.report is None else cluster)
+        sender = None if identity.report is None else cluster
+        return await diagnose_group(cluster, group, sender, seconds=seconds or SECONDS)
     assert broker is not None
     configs = (
         await describe_configs(

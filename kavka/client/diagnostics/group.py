@@ -1,10 +1,11 @@
 """Diagnoses the lag of a consumer group or share group.
 
-``group_observation.py`` samples the group twice, a few seconds apart, to see whether the group
-makes progress. :func:`explain` turns the observation into check results and does no I/O.
+``group_observation.py`` samples the group for a few seconds, and ``group_progress.py`` judges
+its progress. :func:`explain` turns the observation into check results and does no I/O.
 """
 
-from collections.abc import Iterator
+import shlex
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
 from kavka.client.admin.groups import (
@@ -21,6 +22,7 @@ from kavka.client.diagnostics.group_observation import (
     observe,
     topic_partition_of,
 )
+from kavka.client.diagnostics.group_progress import MARKERS, Pace
 from kavka.client.diagnostics.health import DEAD_LETTER_ADVICE
 from kavka.runtime.texts import join, tr
 
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient, RequestSender
 
 SECONDS: Final = 6.0
-"""The seconds between the two samples of a group's offsets.
+"""The seconds for which a group's offsets are sampled by default.
 
 The interval is just above the default auto-commit interval of 5 seconds, so that a healthy consumer
 commits in between.
@@ -48,6 +50,7 @@ QUESTIONS: Final = (
 (_BEHIND, _READERS, _REBALANCES, _SPEED, _HOT, _ALL, _WITHIN, _TRANSACTION, _QUOTA) = QUESTIONS
 _RECENT_SECONDS: Final = 600
 _REBALANCES_MANY: Final = 9  # a consumer that joins and leaves causes two
+_LONGER_SECONDS: Final = 120  # two commits of a consumer that commits every minute
 _HOT_SHARE: Final = 0.8
 _STUCK_SHARE_CONSUMER: Final = tr(
     "A consumer may hold messages without acknowledging them. When a partition reaches "
@@ -78,14 +81,27 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     behind = _largest_lag_first(now)
     unknown = [_name(e) for e in now.partitions if e.topic is not None and e.end is None]
     not_begun = [name for name in found.uncommitted if name not in unknown]
-    uncounted = unknown + not_begun
+    results = list(_check_causes(found, behind, unknown, not_begun))
     if behind:
-        yield _describe_lag(now, behind, uncounted)
+        yield _describe_lag(now, behind, unknown + not_begun, _judge_lag(results))
     else:
         yield _describe_no_lag(unknown, not_begun, is_share=is_share)
-    yield _check_members(
-        len(now.group.members), is_behind=bool(behind), may_be_behind=bool(uncounted)
-    )
+    yield from results
+
+
+def _judge_lag(results: list[CheckResult]) -> bool | None:
+    """Return whether a lag is harmless. It is a fault only if another check has found one."""
+    if any(each.good is False for each in results):
+        return False
+    return next((each.good for each in results if each.question == _SPEED), None)
+
+
+def _check_causes(
+    found: GroupObservation, behind: list[PartitionLag], unknown: list[str], not_begun: list[str]
+) -> Iterator[CheckResult]:
+    now = found.now
+    is_share = now.group.type == SHARE
+    yield _check_members(found, is_behind=bool(behind), may_be_behind=bool(unknown or not_begun))
     # Rebalances do not pause the consumers of a share group.
     rebalances = [] if is_share else list(_check_rebalances(found))
     offsets, transactions = _check_offsets(found), _check_transactions(found)
@@ -97,10 +113,10 @@ def explain(found: GroupObservation) -> Iterator[CheckResult]:
     yield from damage
     yield from letters
     yield from rebalances
-    if found.seconds:
-        yield _check_rates(found, now.total, cause_found=cause_found)
+    if found.seconds and not found.progress.is_stopped:
+        yield _check_rates(found, cause_found=cause_found)
     if behind and len(now.partitions) > 1 and not (cause_found or unknown):
-        yield _check_skew(behind, now.total, is_share)
+        yield _check_skew(found, behind[0])
     yield _check_coverage(now, found.never, not_begun)
     yield offsets
     yield transactions
@@ -128,7 +144,9 @@ def _largest_lag_first(now: GroupLag) -> list[PartitionLag]:
     return sorted(behind, key=lambda each: -(each.lag or 0))
 
 
-def _describe_lag(now: GroupLag, behind: list[PartitionLag], uncounted: list[str]) -> CheckResult:
+def _describe_lag(
+    now: GroupLag, behind: list[PartitionLag], uncounted: list[str], good: bool | None
+) -> CheckResult:
     text: str = tr(
         "%(total)s messages in %(count)s of %(partitions)s partitions; the largest lag is "
         "in %(partition)s: %(lag)s",
@@ -144,7 +162,7 @@ def _describe_lag(now: GroupLag, behind: list[PartitionLag], uncounted: list[str
             partitions=format_list(uncounted),
         )
         text = join((text, omitted))
-    return CheckResult(_BEHIND, False, text)
+    return CheckResult(_BEHIND, good, text)
 
 
 def _describe_no_lag(unknown: list[str], not_begun: list[str], *, is_share: bool) -> CheckResult:
@@ -186,9 +204,19 @@ def _describe_no_lag(unknown: list[str], not_begun: list[str], *, is_share: bool
     return CheckResult(_BEHIND, True, tr("No lag"))
 
 
-def _check_members(count: int, *, is_behind: bool, may_be_behind: bool) -> CheckResult:
-    if count:
+def _check_members(found: GroupObservation, *, is_behind: bool, may_be_behind: bool) -> CheckResult:
+    if count := len(found.now.group.members):
         return CheckResult(_READERS, True, tr("Active consumers: %(count)s", count=count))
+    if is_behind and not found.progress.is_stopped:
+        if found.progress.paces:
+            return CheckResult(
+                _READERS, True, tr("Yes: it has no members, but its offsets advance")
+            )
+        return CheckResult(
+            _READERS,
+            None,
+            tr("Cannot tell: it has no members, but consumers may assign partitions themselves"),
+        )
     text = tr("The group has no active consumers")
     if is_behind:
         advice = tr(
@@ -284,18 +312,37 @@ def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
         )
 
 
-def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> CheckResult:
+def _check_rates(found: GroupObservation, *, cause_found: bool) -> CheckResult:
     """Compare the group's consume rate with the produce rate.
 
     ``cause_found`` means that another check has already explained the lag. In that case, the result
     does not speculate about why the consumers have stalled.
     """
-    read, written = _progress(found)
-    reads, writes = read / found.seconds, written / found.seconds
-    if read <= 0:
-        text, advice = _describe_stall(found, writes)
-        return CheckResult(_SPEED, False if total else None, text, None if cause_found else advice)
-    if reads > writes and (found.uncommitted or found.now.is_partial):
+    progress = found.progress
+    if progress.stalled:
+        text, advice = _describe_stall(found)
+        return CheckResult(_SPEED, False, text, None if cause_found else advice)
+    if slow := [each for each in progress.paces if each.is_slow]:
+        return CheckResult(_SPEED, False, _describe_growth(found, slow), _scaling_advice(found.now))
+    reads = sum(each.consumed or 0 for each in progress.paces)
+    writes = progress.produced
+    is_behind = any(each.is_behind for each in progress.paces)
+    has_advanced = bool(progress.paces) and progress.is_complete
+    if not has_advanced or (is_behind and reads <= writes):
+        return CheckResult(
+            _SPEED,
+            None,
+            tr(
+                "Cannot tell from the commits of %(seconds)s seconds",
+                seconds=f"{found.seconds:.0f}",
+            ),
+            tr(
+                "To observe for longer, run kavka doctor --group %(name)s --seconds %(seconds)s",
+                name=shlex.quote(found.now.group.name),
+                seconds=max(_LONGER_SECONDS, round(2 * found.seconds)),
+            ),
+        )
+    if found.uncommitted or found.now.is_partial:
         return CheckResult(
             _SPEED,
             None,
@@ -306,8 +353,8 @@ def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> C
                 produced=format_number(writes),
             ),
         )
-    if reads > writes:
-        left = total / (reads - writes)
+    if is_behind:
+        left = found.now.total / (reads - writes)
         return CheckResult(
             _SPEED,
             True,
@@ -319,57 +366,49 @@ def _check_rates(found: GroupObservation, total: int, *, cause_found: bool) -> C
                 seconds=format_number(left),
             ),
         )
-    return CheckResult(
-        _SPEED,
-        False,
-        tr(
-            "Consuming %(consumed)s messages/s and producing %(produced)s: the lag is growing",
-            consumed=format_number(reads),
-            produced=format_number(writes),
-        ),
-        _scaling_advice(found.now),
-    )
+    return CheckResult(_SPEED, True, tr("Yes: the commits follow the newest messages"))
 
 
-def _progress(found: GroupObservation) -> tuple[int, int]:
-    """Return how many messages were consumed and produced between the two samples."""
-    previous = {topic_partition_of(each): each for each in found.before.partitions}
-    group = found.now.group
-    read = written = 0
-    for each in found.now.partitions:
-        earlier = previous.get(topic_partition_of(each))
-        if earlier is None:
-            continue
-        if group.type != SHARE:
-            read += (each.offset or 0) - (earlier.offset or each.offset or 0)
-        elif None not in (each.lag, each.end, earlier.lag, earlier.end):
-            read += _completed(each) - _completed(earlier)
-        written += (each.end or 0) - (earlier.end or each.end or 0)
-    return read, written
-
-
-def _describe_stall(found: GroupObservation, produce_rate: float) -> tuple[str, str]:
-    """Return the finding and the advice for a group that has made no progress."""
-    seconds = f"{found.seconds:.0f}"
-    if found.now.group.type == SHARE:
-        text = tr("No messages were acknowledged in %(seconds)s seconds", seconds=seconds)
-        return text, _STUCK_SHARE_CONSUMER
+def _describe_growth(found: GroupObservation, slow: Sequence[Pace]) -> str:
     text = tr(
-        "No offsets were committed in %(seconds)s seconds, while %(produced)s messages/s "
-        "were produced",
-        seconds=seconds,
-        produced=format_number(produce_rate),
+        "Consuming %(consumed)s messages/s and producing %(produced)s: the lag is growing",
+        consumed=format_number(sum(each.consumed or 0 for each in slow)),
+        produced=format_number(sum(each.produced for each in slow)),
     )
+    names = [str(tp) for each in slow for tp in each.partitions]
+    if len(names) == len(found.now.partitions):
+        return text
+    return tr("%(name)s (%(series)s)", name=text, series=format_list(names))
+
+
+def _describe_stall(found: GroupObservation) -> tuple[str, str]:
+    """Return the finding and the advice for a group with stalled partitions."""
+    seconds = f"{found.seconds:.0f}"
+    is_share = found.now.group.type == SHARE
+    if found.progress.paces:
+        names = format_list(map(str, found.progress.stalled))
+        text = tr("The group makes no progress in %(partitions)s", partitions=names)
+    elif is_share:
+        text = tr("No messages were acknowledged in %(seconds)s seconds", seconds=seconds)
+    else:
+        text = tr(
+            "No offsets were committed in %(seconds)s seconds, while %(produced)s messages/s "
+            "were produced",
+            seconds=seconds,
+            produced=format_number(found.progress.produced),
+        )
     advice = tr(
         "The consumers may be blocked on another system or failing repeatedly on the same "
         "message. Check their logs"
     )
-    return text, advice
+    return text, _STUCK_SHARE_CONSUMER if is_share else advice
 
 
 def _scaling_advice(now: GroupLag) -> str:
     if now.group.type == SHARE:
         return tr("Add consumers: a share group can have more consumers than partitions")
+    if not now.group.members:
+        return tr("Speed up the consumers, or add more")
     busy = sum(bool(each.assigned_partitions()) for each in now.group.members)
     assigned = sum(each.member is not None and each.topic is not None for each in now.partitions)
     if busy < assigned:
@@ -384,17 +423,9 @@ def _scaling_advice(now: GroupLag) -> str:
     )
 
 
-def _completed(row: PartitionLag) -> int:
-    """Return how many offsets of a partition a share group has finished with.
-
-    This is the end offset minus the lag. The finished offsets need not be contiguous.
-    """
-    return (row.end or 0) - (row.lag or 0)
-
-
-def _check_skew(behind: list[PartitionLag], total: int, is_share: bool) -> CheckResult:
-    first = behind[0]
-    share = (first.lag or 0) / total
+def _check_skew(found: GroupObservation, first: PartitionLag) -> CheckResult:
+    """Check the partition with the largest lag."""
+    share = (first.lag or 0) / found.now.total
     if share < _HOT_SHARE:
         return CheckResult(
             _HOT,
@@ -415,12 +446,15 @@ def _check_skew(behind: list[PartitionLag], total: int, is_share: bool) -> Check
             client=first.client_id,
             host=first.host,
         )
+    slow = [tp for each in found.progress.paces if each.is_slow for tp in each.partitions]
+    if topic_partition_of(first) not in (*found.progress.stalled, *slow):
+        return CheckResult(_HOT, None, text)
     return CheckResult(
         _HOT,
         False,
         text,
         _STUCK_SHARE_CONSUMER
-        if is_share
+        if found.now.group.type == SHARE
         else tr(
             "Most messages may share one key, or the partition's consumer is stuck and needs a "
             "restart"
@@ -457,7 +491,7 @@ def _check_coverage(now: GroupLag, never: list[str], unread_messages: list[str])
             tr("If the group no longer subscribes to the topic, delete its offsets for that topic"),
         )
     if not now.group.members:
-        return CheckResult(_ALL, None, tr("The group has no active consumers"))
+        return CheckResult(_ALL, None, tr("Unknown: no active consumers have joined the group"))
     uncommitted = [_name(e) for e in now.partitions if e.topic is not None and e.offset is None]
     if uncommitted:
         return CheckResult(
@@ -531,8 +565,13 @@ def _check_transactions(found: GroupObservation) -> CheckResult:
         stable = None if tp is None else found.stable.get(tp)
         if stable is not None and each.end is not None and stable < each.end:
             held.append((each, stable))
-    waiting = [e for e, stable in held if counted_lag(e.lag or 0) and (e.offset or 0) >= stable]
-    if waiting:
+    at_transaction = [
+        each
+        for each, stable in held
+        if counted_lag(each.lag or 0) and (each.offset or 0) >= stable - MARKERS
+    ]
+    stalled = set(found.progress.stalled)
+    if waiting := [each for each in at_transaction if topic_partition_of(each) in stalled]:
         return CheckResult(
             _TRANSACTION,
             False,
@@ -543,9 +582,15 @@ def _check_transactions(found: GroupObservation) -> CheckResult:
             ),
             tr(
                 "The transaction is aborted when its transaction.timeout.ms expires. If it stays "
-                "open, run kavka transactions find-hanging, then kavka transactions abort"
+                "open, run kavka transactions find-hanging --topic %(topic)s, then kavka "
+                "transactions abort",
+                topic=waiting[0].topic,
             ),
         )
+    if at_transaction and not found.progress.paces:
+        names = format_list(map(_name, at_transaction))
+        text = tr("Cannot tell: a transaction is open in %(partitions)s", partitions=names)
+        return CheckResult(_TRANSACTION, None, text)
     if held:
         names = format_list(_name(each) for each, _ in held)
         return CheckResult(

@@ -1,6 +1,7 @@
 """Sampling of a group's offsets, members and quotas, for the diagnosis of its lag."""
 
 import asyncio
+import math
 import time
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
@@ -18,6 +19,7 @@ from kavka.client.admin.quotas import describe_quotas
 from kavka.client.admin.statistics import read_report
 from kavka.client.admin.topics import Topic, describe_topics
 from kavka.client.admin.uncommitted import uncommitted_partitions
+from kavka.client.diagnostics.group_progress import STALL_SECONDS, Progress, Sample, measure
 from kavka.client.diagnostics.health_checks import Reports
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -36,6 +38,8 @@ if TYPE_CHECKING:
 
 REBALANCING: Final = ("PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling")
 """The states of a group during a rebalance, in either protocol."""
+_INTERVAL_SECONDS_MIN: Final = 1.0
+_SAMPLES_MAX: Final = 60
 
 
 class GroupObservation(msgspec.Struct):
@@ -44,6 +48,7 @@ class GroupObservation(msgspec.Struct):
     before: GroupLag
     now: GroupLag
     seconds: float
+    progress: Progress = Progress()
     starts: Mapping[TopicPartition, int] = {}
     stable: Mapping[TopicPartition, int] = {}
     """Last stable offsets (LSO), which ``read_committed`` consumers cannot read past."""
@@ -67,11 +72,10 @@ async def observe(
 ) -> GroupObservation:
     """Collect the data for diagnosing a group's lag. Raises KafkaError.
 
-    If the group has members and is lagging or rebalancing, the lag is sampled twice, ``seconds``
-    apart.
+    A group that is lagging or rebalancing is sampled for ``seconds``, unless its members have left.
     """
-    before = unwrap(await lag(cluster, [name]), name)
-    if before.group.state == DEAD and not before.partitions:
+    known = unwrap(await lag(cluster, [name]), name)
+    if known.group.state == DEAD and not known.partitions:
         raise KafkaError(
             ErrorCode.GROUP_ID_NOT_FOUND,
             tr(
@@ -80,33 +84,37 @@ async def observe(
                 name=name,
             ),
         )
-    if before.group.members and (before.total or before.group.state in REBALANCING):
-        await asyncio.sleep(seconds)
-    else:
+    # Read before the samples, because Kafka Streams purges what it has committed.
+    starts = await list_offsets(cluster, dict.fromkeys(_partitions(known), EARLIEST))
+    sampler = _Sampler(cluster, name, sender)
+    first = await sampler.take()
+    before = first.lag
+    is_unsettled = before.total or before.group.state in REBALANCING
+    if not is_unsettled or first.is_abandoned:
         seconds = 0.0
-    now = unwrap(await lag(cluster, [name]), name) if seconds else before
-    tps = [tp for each in now.partitions if (tp := topic_partition_of(each)) is not None]
-    starts = await list_offsets(cluster, dict.fromkeys(tps, EARLIEST))
+    samples = [first, *await sampler.follow(seconds)]
+    now = samples[-1].lag
+    tps = _partitions(now)
+    stall_ms = int((time.time() - STALL_SECONDS) * 1000)
+    recent = await list_offsets(cluster, dict.fromkeys(tps, stall_ms)) if seconds else {}
     stable = await list_offsets(cluster, dict.fromkeys(tps, LATEST), committed=True)
     described = await describe_topics(cluster, sorted({each.topic for each in tps}))
     topics = [each for each in described.values() if isinstance(each, Topic)]
-    rebalances, awaited, reports = None, [], {}
+    reports = {}
     if sender is not None:
         nodes = {e.leader for topic in topics for e in topic.partitions if e.leader is not None}
         found = await asyncio.gather(*(read_report(sender, node) for node in nodes))
         reports = dict(zip(nodes, found, strict=True))
-        request = DescribeRebalancesRequest(group_id=name)
-        response = await sender.send(request, DescribeRebalancesResponse, now.group.coordinator)
-        if response.error_code == ErrorCode.NONE:
-            rebalances, awaited = response.rebalances, response.awaited
+    history = sampler.history
     return GroupObservation(
         before=before,
         now=now,
         seconds=seconds,
+        progress=measure(samples, _offsets(recent), _offsets(stable)),
         starts=_offsets(starts),
         stable=_offsets(stable),
-        rebalances=rebalances,
-        awaited=awaited,
+        rebalances=None if history is None else history.rebalances,
+        awaited=[] if history is None else history.awaited,
         never=_never_read(topics, set(tps)),
         uncommitted=list(map(str, await uncommitted_partitions(cluster, now))),
         at_ms=int(time.time() * 1000),
@@ -114,6 +122,54 @@ async def observe(
         topics=topics,
         reports=reports,
     )
+
+
+class _Sampler:
+    """The reader of one group's offsets, and of the times of its commits and rebalances."""
+
+    def __init__(self, cluster: "ClusterClient", name: str, sender: "RequestSender | None") -> None:
+        self._cluster = cluster
+        self._name = name
+        self._sender = sender
+        self.history: DescribeRebalancesResponse | None = None  # of the last sample
+
+    async def follow(self, seconds: float) -> list[Sample]:
+        """Take samples until ``seconds`` have passed."""
+        interval = max(seconds / _SAMPLES_MAX, _INTERVAL_SECONDS_MIN)
+        end = time.monotonic() + seconds
+        samples = []
+        while (left := end - time.monotonic()) > 0:
+            await asyncio.sleep(min(interval, left))
+            samples.append(await self.take())
+        return samples
+
+    async def take(self) -> Sample:
+        """Take one sample."""
+        found = unwrap(await lag(self._cluster, [self._name]), self._name)
+        self.history = history = await self._read_history(found.group.coordinator)
+        at = time.monotonic()
+        if history is None or history.now_ms < 0:
+            return Sample(at, found, {})
+        epoch = at - history.now_ms / 1000
+        committed_at = {
+            TopicPartition(each.topic, each.partition): epoch + each.time_ms / 1000
+            for each in history.commits
+        }
+        rebalanced_ms = max((each.time_ms for each in history.rebalances), default=-math.inf)
+        return Sample(at, found, committed_at, epoch + rebalanced_ms / 1000)
+
+    async def _read_history(self, coordinator: int) -> DescribeRebalancesResponse | None:
+        if self._sender is None:
+            return None
+        request = DescribeRebalancesRequest(group_id=self._name)
+        response = await self._sender.send(request, DescribeRebalancesResponse, coordinator)
+        if response.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+            self._sender = None  # each denial is a line in the audit log
+        return response if response.error_code == ErrorCode.NONE else None
+
+
+def _partitions(found: GroupLag) -> list[TopicPartition]:
+    return [tp for each in found.partitions if (tp := topic_partition_of(each)) is not None]
 
 
 def _never_read(topics: list[Topic], read: set[TopicPartition]) -> list[str]:

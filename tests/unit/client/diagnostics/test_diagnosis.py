@@ -15,12 +15,13 @@ from kavka.client.admin.groups import (
 )
 from kavka.client.admin.statistics import read_broker
 from kavka.client.admin.topics import Partition, Topic
-from kavka.client.diagnostics import damage
+from kavka.client.diagnostics import damage, group_progress
 from kavka.client.diagnostics import group as subject
 from kavka.client.diagnostics.broker import QUESTIONS, diagnose_broker
 from kavka.client.diagnostics.broker import explain as explain_load
 from kavka.client.diagnostics.group import diagnose_group, explain
 from kavka.client.diagnostics.group_observation import GroupObservation
+from kavka.client.diagnostics.group_progress import Sample, measure
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30004_describe_rebalances import (
     AwaitedMember,
@@ -74,7 +75,15 @@ class Situation:
             return GroupLag(group, found)
 
         unread = [f"t-{index}" for index, offset in enumerate(self.offsets) if offset is None]
+        # The records are old. So is the last commit, unless the group is reading.
+        tps = [TopicPartition("t", index) for index in range(len(self.offsets))]
+        first, last = (0, 5) if self.read else (-600, -600)
+        samples = [
+            Sample(0, rows(0, 0), dict.fromkeys(tps, first)),
+            Sample(5, rows(self.read, self.written), dict.fromkeys(tps, last)),
+        ]
         return GroupObservation(
+            progress=measure(samples, dict.fromkeys(tps, -1), more.get("stable", {})),
             uncommitted=unread if self.end else [],
             before=rows(0, 0),
             now=rows(self.read, self.written),
@@ -177,7 +186,7 @@ def test_each_situation_gets_its_diagnosis(
 
 
 def test_an_open_transaction_is_diagnosed_as_blocking_a_group(
-    broker: BrokerProcess, topic: str
+    broker: BrokerProcess, topic: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     produce_numbers(broker, topic, 5)
     writer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
@@ -188,11 +197,15 @@ def test_an_open_transaction_is_diagnosed_as_blocking_a_group(
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": topic})
     consumer.commit(offsets=[confluent_kafka.TopicPartition(topic, 0, 5)], asynchronous=False)
     consumer.close()
-    results = {e.question: e for e in run_admin(broker, lambda c: diagnose_group(c, topic, c))}
+    young = kavka(broker, "doctor", "--group", topic, "--seconds", "1")
+    assert (young.returncode, "Cannot tell: a transaction is open" in young.stdout) == (0, True)
+    assert f"kavka doctor --group {topic} --seconds 120" in young.stdout
+    monkeypatch.setattr(group_progress, "STALL_SECONDS", 0.1)
+    found = run_admin(broker, lambda c: diagnose_group(c, topic, c, seconds=0.2))
+    results = {each.question: each for each in found}
     assert results[subject._TRANSACTION].good is False
+    assert f"find-hanging --topic {topic}," in results[subject._TRANSACTION].advice
     assert results[subject._READERS].good is False
-    shown = kavka(broker, "doctor", "--group", topic)
-    assert (shown.returncode, "transaction is blocking consumers" in shown.stdout) == (1, True)
     writer.abort_transaction(30)
     with pytest.raises(KafkaError, match="does not exist"):
         run_admin(broker, lambda c: diagnose_group(c, "nobody", c))
