@@ -26,7 +26,7 @@ import msgspec
 from kavka.client.diagnostics.health_checks import current_reports
 from kavka.management.alarms import heartbeat, outbox
 from kavka.management.alarms.causes import Causes
-from kavka.management.alarms.channels import Channel, Log, Notification
+from kavka.management.alarms.channels import Channel, Notification
 from kavka.management.alarms.cluster_name import ClusterName
 from kavka.management.alarms.console_problems import ConsoleProblems
 from kavka.management.alarms.evaluation import Alarm, Evaluation, MetricWindow, evaluate
@@ -36,7 +36,12 @@ from kavka.management.alarms.notifier import Notifier
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule, with_built_in_texts
 from kavka.management.alarms.sending import DeliveryError, ping, send
 from kavka.management.alarms.spare_file import SpareFile
-from kavka.management.alarms.state import AlarmSnapshot, AlarmState
+from kavka.management.alarms.state import (
+    ERROR_CHARACTERS,
+    AlarmSnapshot,
+    AlarmState,
+    HeartbeatResult,
+)
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.metrics.health import facts_of
 from kavka.management.store import Store
@@ -134,8 +139,13 @@ class AlarmMonitor:
 
     async def on_redirected(self, channel: str) -> None:
         """Treat a channel whose destination has changed as a new channel."""
-        await self.notifier.record_result(channel, None)
+        others = (await self.channels.all()).keys() - {channel}
+        await self._state.update(lambda snapshot: snapshot.with_results_of(others))
         await self._state.update_alarms(lambda alarm: outbox.forget_channel(alarm, channel))
+
+    async def record_heartbeat(self, result: HeartbeatResult | None) -> None:
+        """Store the result of the last heartbeat, or None after a change of its URL."""
+        await self._state.update(lambda each: msgspec.structs.replace(each, heartbeat=result))
 
     async def test(self, channel: Channel) -> None:
         """Send a test notification. Raises DeliveryError."""
@@ -222,6 +232,8 @@ class AlarmMonitor:
             self._state.read(), self.channels.all(), self._stops.all()
         )
         errors = {channels[name].name: error for name, error in snapshot.failing(channels).items()}
+        if snapshot.heartbeat is not None and snapshot.heartbeat.repeated:
+            errors[tr("Heartbeat URL")] = snapshot.heartbeat.error or ""
         await self.problems.search(before, reading, errors)
         facts = facts_of(reading)._replace(console_problems=self.problems.current())
         current, gaps = alarm_values(before, reading, values, facts)
@@ -259,9 +271,9 @@ class AlarmMonitor:
             before = {alarm.series: alarm for alarm in snapshot.open}
             now = datetime.now().astimezone()
             now_ms = (minute + _MINUTE) * _MS
-            failures = {name: each for name, each in snapshot.failures.items() if name in channels}
+            snapshot = snapshot.with_results_of(channels)
             busy = {each.channel for each in outbox.unsent(snapshot.alarms)}
-            probes = {name: name not in busy for name in failures}
+            probes = {name: name not in busy for name in snapshot.failures}
             cleared = [
                 outbox.enqueue_cleared(each, before[each.series], channels, now)
                 for each in evaluation.changed
@@ -271,7 +283,9 @@ class AlarmMonitor:
                 outbox.enqueue_open(each, channels, probes, now, now_ms) for each in evaluation.open
             ]
             past, given_up = outbox.trim([*cleared, *snapshot.past], minute * _MS)
-            return AlarmSnapshot(broker, minute, open_, past, failures)
+            return msgspec.structs.replace(
+                snapshot, broker=broker, minute=minute, open=open_, past=past
+            )
 
         was_shared = self._state.is_shared
         after = await self._state.update(change)
@@ -335,21 +349,27 @@ class AlarmMonitor:
             self.notifier.start(snapshot, _unsent_ids(snapshot) - self._undertaken)
 
     async def _send_heartbeat(self) -> None:
-        """Call the heartbeat URL, unless there are channels and all of them keep failing.
+        target = await self.heartbeats.get(heartbeat.KEY)
+        result = None if target is None else await self._try_heartbeat(target.url)
+        if result != (await self._state.read()).heartbeat:
+            await self.record_heartbeat(result)
 
-        A log channel does not count, because it never fails and alerts nobody.
-        """
-        if (target := await self.heartbeats.get(heartbeat.KEY)) is None:
-            return
+    async def _try_heartbeat(self, url: str) -> HeartbeatResult:
+        """Call the heartbeat URL, unless only its silence can report a failing channel."""
         channels = await self.channels.all()
-        enabled = {name for name, each in channels.items() if each.enabled and each.target != Log()}
-        if enabled and enabled.issubset((await self._state.read()).failing(channels)):
-            log.warning("Withheld the heartbeat because all notification channels are failing")
-            return
+        snapshot = await self._state.read()
+        rule = (await self.rules())["channel-failing"]
+        now = datetime.now().astimezone()
+        if heartbeat.is_withheld(channels, snapshot.failing(channels), rule, now):
+            log.warning("Withheld the heartbeat because no channel can report a failing channel")
+            return HeartbeatResult("withheld")
         try:
-            await ping(target.url)
+            await ping(url)
         except DeliveryError as error:
             log.warning("Heartbeat failed: %s", error)
+            has_failed = snapshot.heartbeat is not None and snapshot.heartbeat.state == "failed"
+            return HeartbeatResult("failed", str(error)[:ERROR_CHARACTERS], repeated=has_failed)
+        return HeartbeatResult("delivered")
 
     async def _notification(self, unsent: outbox.Unsent) -> Notification:
         alarm = unsent.alarm

@@ -5,9 +5,10 @@ notifications about one series in the order of their events.
 """
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Collection
 from datetime import datetime
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,7 +17,13 @@ from kavka.management.alarms.channels import Channel, Mail, Notification
 from kavka.management.alarms.outbox import Outcome, Unsent
 from kavka.management.alarms.rules import urgency
 from kavka.management.alarms.sending import DeliveryError, send
-from kavka.management.alarms.state import AlarmSnapshot, AlarmState, ChannelFailure
+from kavka.management.alarms.state import (
+    ERROR_CHARACTERS,
+    AlarmSnapshot,
+    AlarmState,
+    ChannelFailure,
+    ChannelResult,
+)
 from kavka.management.store import Store
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
@@ -25,7 +32,15 @@ from kavka.wire_client import BrokerUnavailable
 log = get_logger("kavka.alarms")
 
 _FAILURES_MAX: Final = 5  # in one round, after which a channel waits for the next evaluation
-_ERROR_CHARACTERS: Final = 200
+_WAIT_SECONDS_MAX: Final = 10.0  # a longer pause is left to a later evaluation
+
+
+class _Pause(NamedTuple):
+    """The time for which a channel's target has asked not to be called."""
+
+    target: object
+    end: float
+    error: str
 
 
 class Notifier:
@@ -47,12 +62,15 @@ class Notifier:
         self._skipped: Collection[object] = ()
         # By notification, the recipients who need no further attempt while others still do.
         self._finished: dict[object, frozenset[str]] = {}
+        self._pauses: dict[str, _Pause] = {}  # by channel
 
     def start(self, snapshot: AlarmSnapshot, skipped: Collection[object]) -> None:
         """Start to try each unsent notification once, except those whose ID is in ``skipped``."""
         unsent = outbox.unsent(snapshot.alarms)
         ids = {each.id for each in unsent}
         self._finished = {id: done for id, done in self._finished.items() if id in ids}
+        now = time.monotonic()
+        self._pauses = {name: each for name, each in self._pauses.items() if each.end > now}
         self._skipped = skipped
         for name in {each.channel for each in unsent}:
             self._requested.add(name)
@@ -63,15 +81,21 @@ class Notifier:
         """Wait until the attempts that have been started are over."""
         await asyncio.gather(*self._tasks.values())
 
-    async def record_result(self, name: str, error: str | None) -> None:
-        """Record that a channel has delivered a message, or else the ``error`` of its attempt."""
+    async def record_result(self, name: str, error: str | None, *, is_test: bool = False) -> None:
+        """Record that a channel has delivered a message, or else the ``error`` of its attempt.
+
+        A failed test raises no alarm, because its sender sees the error.
+        """
+        result = ChannelResult(int(time.time() * 1000), error and error[:ERROR_CHARACTERS])
 
         def change(snapshot: AlarmSnapshot) -> AlarmSnapshot:
             failures = dict(snapshot.failures)
-            earlier = failures.pop(name, ChannelFailure(0, ""))
-            if error is not None:
-                failures[name] = ChannelFailure(earlier.rounds + 1, error[:_ERROR_CHARACTERS])
-            return replace(snapshot, failures=failures)
+            if result.error is None:
+                failures.pop(name, None)
+            elif not is_test:
+                earlier = failures.get(name, ChannelFailure(0, ""))
+                failures[name] = ChannelFailure(earlier.rounds + 1, result.error)
+            return replace(snapshot, failures=failures, results={**snapshot.results, name: result})
 
         await self._state.update(change)
 
@@ -134,11 +158,20 @@ class Notifier:
         self, channel: Channel, unsent: Unsent, recipients: frozenset[str]
     ) -> DeliveryError | None:
         """Send a notification, and return the error if it did not reach all ``recipients``."""
+        pause = self._pauses.get(unsent.channel)
+        if pause is not None and pause.target == channel.target:
+            seconds = pause.end - time.monotonic()
+            if seconds > _WAIT_SECONDS_MAX:
+                return DeliveryError(pause.error)  # so that a long pause is reported
+            await asyncio.sleep(seconds)
         try:
             message = await self._describe(unsent)
             await send(channel, message, self._command, recipients=recipients)
         except DeliveryError as error:
             log.warning("Alarm notification failed: %s channel=%r", error, channel.name)
+            if error.retry_after:
+                end = time.monotonic() + error.retry_after
+                self._pauses[unsent.channel] = _Pause(channel.target, end, str(error))
             return error
         except (KafkaError, BrokerUnavailable):
             raise  # the broker has failed, not the channel

@@ -1,10 +1,12 @@
 """Delivery of alarm notifications by webhook, email, command or log."""
 
 import asyncio
+import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
+from email.utils import mktime_tz, parsedate_tz
 from functools import partial
-from http.client import responses
+from http.client import HTTPResponse, responses
 from typing import Final
 
 import msgspec
@@ -34,6 +36,7 @@ _WEBHOOK_SECONDS: Final = 30.0
 _SMTP_REPLY_SECONDS: Final = 600.0
 _SMTP_TEST_REPLY_SECONDS: Final = 45.0  # a person is waiting for the result
 _COMMAND_SECONDS: Final = 30.0
+_RETRY_AFTER_SECONDS_MAX: Final = 900.0  # a wrong header must not silence a pager for long
 _DEFAULT_HEADERS: Final = {"Content-Type": "application/json", "Connection": "close"}
 
 
@@ -41,12 +44,15 @@ class DeliveryError(Exception):
     """A notification was not delivered to everyone, or its delivery was not confirmed.
 
     If an email was delivered in part, ``finished`` holds the recipients who got it or whom the
-    server refused permanently.
+    server refused permanently. ``retry_after`` is the pause in seconds that a webhook requested.
     """
 
-    def __init__(self, message: str, finished: Collection[str] = ()) -> None:
+    def __init__(
+        self, message: str, finished: Collection[str] = (), retry_after: float = 0
+    ) -> None:
         super().__init__(message)
         self.finished = frozenset(finished)
+        self.retry_after = retry_after
 
 
 async def send(
@@ -104,13 +110,26 @@ async def _request(method: str, target: Webhook, body: bytes | None) -> None:
         client = HttpClient(
             origin, timeout=_WEBHOOK_SECONDS, connect_timeout=_CONNECT_SECONDS, proxy=proxy
         )
-        code = await client.run(lambda: client.send(method, target_of(url), body, headers).status)
+        response = await client.run(lambda: client.send(method, target_of(url), body, headers))
+    code = response.status
     if not 200 <= code < 300:
         # The server's own reason phrase could quote the URL, which may be a secret.
         status = f"{code} {responses.get(code, '')}".strip()
         if proxy is not None:
             status += f" (proxy {proxy.origin.address})"
-        raise DeliveryError(tr("the server responded with %(status)s", status=status))
+        message = tr("the server responded with %(status)s", status=status)
+        raise DeliveryError(message, retry_after=_retry_after(response))
+
+
+def _retry_after(response: HTTPResponse) -> float:
+    """Return the seconds of a Retry-After header, or 0 if it is missing or invalid."""
+    value = response.headers.get("Retry-After", "").strip()
+    seconds = 0.0
+    if value.isdecimal():
+        seconds = float(value)
+    elif date := parsedate_tz(value):
+        seconds = mktime_tz(date) - time.time()
+    return min(max(seconds, 0), _RETRY_AFTER_SECONDS_MAX)
 
 
 async def _mail(target: Mail, message: Notification, only: Collection[str]) -> None:

@@ -7,9 +7,9 @@ the console has sent such an alarm, a spare file also keeps it, so that it clear
 """
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -31,6 +31,7 @@ log = get_logger("kavka.alarms")
 
 _KEY: Final = "now"
 _FAILING_ROUNDS: Final = 2
+ERROR_CHARACTERS: Final = 200
 
 # Release 0.9.0 clears an alarm whose rule it lacks. If it lacked the metric too, it would omit the
 # broker, and PagerDuty would not find the incident. So these rules are stored with a metric it has.
@@ -47,6 +48,21 @@ class ChannelFailure(msgspec.Struct, frozen=True):
     error: str
 
 
+class ChannelResult(msgspec.Struct, frozen=True):
+    """Result of a channel's last delivery or test. ``error`` is null if it succeeded."""
+
+    time_ms: int
+    error: str | None
+
+
+class HeartbeatResult(msgspec.Struct, frozen=True):
+    """Result of the last heartbeat. ``repeated`` marks a failure that followed another one."""
+
+    state: Literal["delivered", "failed", "withheld"]
+    error: str | None = None
+    repeated: bool = False
+
+
 class AlarmSnapshot(msgspec.Struct, frozen=True):
     """Stored state of all open and recently cleared alarms."""
 
@@ -55,6 +71,8 @@ class AlarmSnapshot(msgspec.Struct, frozen=True):
     open: list[Alarm] = []
     past: list[Alarm] = []
     failures: dict[str, ChannelFailure] = {}  # by channel
+    results: dict[str, ChannelResult] = {}  # by channel
+    heartbeat: HeartbeatResult | None = None  # has no time, which would cost a write every minute
 
     @property
     def checked_ms(self) -> int:
@@ -73,6 +91,14 @@ class AlarmSnapshot(msgspec.Struct, frozen=True):
     def alarms(self) -> list[Alarm]:
         """The cleared alarms, oldest first, and then the open ones."""
         return [*reversed(self.past), *self.open]
+
+    def with_results_of(self, channels: Container[str]) -> "AlarmSnapshot":
+        """Return a copy that has the failures and results of only these channels."""
+        return msgspec.structs.replace(
+            self,
+            failures={name: each for name, each in self.failures.items() if name in channels},
+            results={name: each for name, each in self.results.items() if name in channels},
+        )
 
     def map(self, change: Callable[[Alarm], Alarm]) -> "AlarmSnapshot":
         """Return a copy in which each alarm is replaced with ``change(alarm)``."""

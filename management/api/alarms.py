@@ -15,7 +15,7 @@ from kavka.management.alarms.evaluation import State as AlarmState
 from kavka.management.alarms.monitor import id_of
 from kavka.management.alarms.rules import BUILT_IN_RULES, Level, Rule, urgency
 from kavka.management.alarms.sending import DeliveryError
-from kavka.management.alarms.state import AlarmSnapshot
+from kavka.management.alarms.state import AlarmSnapshot, ChannelResult, HeartbeatResult
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.http import auditing
 from kavka.management.http.permissions import has_role, require_role, sees_everything
@@ -222,10 +222,11 @@ class NewChannel(Channel, frozen=True, forbid_unknown_fields=True, kw_only=True)
     __doc__ = Channel.__doc__
 
 
-class Channels(msgspec.Struct):
-    """Notification channels by ID, without their secrets."""
+class Channels(msgspec.Struct, omit_defaults=True):
+    """Notification channels by ID, without their secrets, and the results of those in use."""
 
     channels: dict[str, Channel]
+    last_results: dict[str, ChannelResult] = {}
 
 
 @get("/channels")
@@ -233,7 +234,9 @@ async def channels(call: Call) -> Channels:
     """List the notification channels."""
     await require_role(call, "admin")
     by_id = await call.app.alarms.channels.all()
-    return Channels({name: each.without_secrets() for name, each in sorted(by_id.items())})
+    shown = {name: each.without_secrets() for name, each in sorted(by_id.items())}
+    snapshot = await call.app.alarms.snapshot()
+    return Channels(shown, snapshot.with_results_of(by_id).results)
 
 
 @put("/channels/{channel}")
@@ -280,6 +283,7 @@ async def try_channel(call: Call, channel: str) -> None:
     try:
         await call.app.alarms.test(stored)
     except DeliveryError as error:
+        await call.app.alarms.notifier.record_result(channel, str(error), is_test=True)
         raise Problem(
             400, "NOT_SENT", tr("The notification could not be delivered: %(error)s", error=error)
         ) from None
@@ -293,10 +297,11 @@ class NewHeartbeat(heartbeat.Heartbeat, frozen=True, forbid_unknown_fields=True)
     __doc__ = heartbeat.Heartbeat.__doc__
 
 
-class HeartbeatInfo(msgspec.Struct):
-    """Host of the heartbeat URL, or null if there is no heartbeat."""
+class HeartbeatInfo(msgspec.Struct, omit_defaults=True):
+    """Host of the heartbeat URL, or null if there is no heartbeat, and its result if any."""
 
     host: str | None
+    last_result: HeartbeatResult | None = None
 
 
 @get("/heartbeat")
@@ -304,7 +309,10 @@ async def show_heartbeat(call: Call) -> HeartbeatInfo:
     """Get the host that receives the heartbeat."""
     await require_role(call, "admin")
     stored = await call.app.alarms.heartbeats.get(heartbeat.KEY)
-    return HeartbeatInfo(None if stored is None else urlsplit(stored.url).hostname)
+    if stored is None:
+        return HeartbeatInfo(None)
+    snapshot = await call.app.alarms.snapshot()
+    return HeartbeatInfo(urlsplit(stored.url).hostname, snapshot.heartbeat)
 
 
 @put("/heartbeat")
@@ -314,8 +322,11 @@ async def save_heartbeat(call: Call, body: NewHeartbeat, *, dry_run: bool = Fals
     _check(heartbeat.KEY, body.validation_error())
     if dry_run:
         return
+    stored = await call.app.alarms.heartbeats.get(heartbeat.KEY)
     await call.app.alarms.heartbeats.put(heartbeat.KEY, body)
     auditing.log("SaveHeartbeat", f"Heartbeat:{urlsplit(body.url).hostname}")
+    if stored is None or stored.url != body.url:
+        await call.app.alarms.record_heartbeat(None)
 
 
 @delete("/heartbeat")

@@ -191,14 +191,15 @@ async def list_channels(call: Call) -> Response:
 async def _render_channels(
     call: Call, name: str, fields: dict[str, Any] | None = None, error: str = ""
 ) -> Response:
-    by_id = (await channels(call)).channels
+    listed = await channels(call)
+    by_id = listed.channels
     if fields is None:
         fields = {"on_raise": True, "on_clear": True, "enabled": True}
         if name in by_id:
             fields = _as_fields(by_id[name])
     return page(
         call, "channels", channels=by_id, id=name, values=fields, error=error, levels=LEVELS,
-        place=_destination, heartbeat=(await show_heartbeat(call)).host,
+        place=_destination, results=listed.last_results, heartbeat=await show_heartbeat(call),
     )  # fmt: skip
 
 

@@ -120,5 +120,6 @@ def test_the_heartbeat_url_is_validated_and_never_shown(tmp_path) -> None:
         assert "Enter a URL" in submit(browser, page, do="heartbeat", heartbeat="nonsense").text
         shown = submit(browser, page, do="heartbeat", heartbeat=f"{broker.console}/s3cret").text
         assert "127.0.0.1 is called" in shown and "s3cret" not in shown
-        assert browser.get("/api/v1/heartbeat").json == {"host": "127.0.0.1"}
+        assert browser.get("/api/v1/heartbeat").json["host"] == "127.0.0.1"
+        assert "s3cret" not in browser.get("/api/v1/heartbeat").text
         assert "No heartbeat" in submit(browser, page, do="stop-heartbeat", sure="yes").text

@@ -5,6 +5,7 @@ import re
 from tests.console.brokers import fill
 from tests.support.broker_process import wait_for
 from tests.support.console_pages import cells, submit
+from tests.support.receivers import running_hook
 
 API = "/api/v1"
 LEVELS = ("info", "major", "critical")  # in the order in which they are raised
@@ -44,3 +45,22 @@ def test_one_row_for_each_rule_with_the_critical_one_first(broker, browser) -> N
         for level in LEVELS:
             browser.request("DELETE", f"{API}/alarm-rules/crowded-{level}")
         browser.request("POST", f"{API}/alarms:evaluate")
+
+
+def test_a_channel_shows_its_days_and_its_last_result(browser) -> None:
+    def row() -> str:
+        rows = browser.get("/alarms/channels").text.split("<tr>")
+        return next(each for each in rows if "Weekend" in each).partition("</tr>")[0]
+
+    with running_hook() as hook:
+        channel = {"name": "Weekend", "days": [6, 7], "enabled": False}
+        channel["target"] = {"kind": "webhook", "url": hook.url}
+        browser.send("PUT", f"{API}/channels/weekend", channel)
+        try:
+            assert "on days 6, 7" in row() and "not tried yet" in row()
+            for status, words in ((404, "404 Not Found"), (204, "delivered")):
+                hook.status = status
+                browser.request("POST", f"{API}/channels/weekend:test")
+                assert words in row()
+        finally:
+            browser.request("DELETE", f"{API}/channels/weekend")

@@ -33,6 +33,7 @@ class Hook(ThreadingHTTPServer):
             self.socket = tls.wrap_socket(self.socket, server_side=True)
         self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.server_port}/hook"
         self.interim, self.status, self.body = b"", 204, b""
+        self.headers: dict[str, str] = {}
         self.may_respond = threading.Event()
         self.may_respond.set()
         self.requests: list[Request] = []
@@ -54,6 +55,8 @@ class _Handler(BaseHTTPRequestHandler):
             hook.accepted.append(json.loads(body))
         self.wfile.write(hook.interim)
         self.send_response(hook.status, f"About {self.path}")
+        for name, value in hook.headers.items():
+            self.send_header(name, value)
         self.end_headers()
         self.wfile.write(hook.body)
 

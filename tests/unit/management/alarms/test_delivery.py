@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import Iterator
 from types import SimpleNamespace
 
@@ -9,6 +10,7 @@ import pytest
 
 from kavka.client.admin.statistics import Reading
 from kavka.management.alarms import monitor as monitor_module
+from kavka.management.alarms import notifier
 from kavka.management.alarms.channels import Channel, Log, Webhook
 from kavka.management.alarms.monitor import AlarmMonitor
 from kavka.management.alarms.rules import Rule
@@ -184,3 +186,20 @@ def test_a_slow_channel_does_not_delay_another(hook: Hook) -> None:
         finally:
             slow.may_respond.set()
             evaluation.join()
+
+
+@pytest.mark.parametrize(
+    ("value", "minutes"), [("170", 3), ("Fri, 01 Jan 2100 00:00:00 GMT", 15), ("soon", 1)]
+)
+def test_a_webhook_is_left_alone_until_its_retry_after(hook, monkeypatch, value, minutes) -> None:
+    consoles = Consoles(hook=Webhook(hook.url))
+    clock = SimpleNamespace(time=time.time, monotonic=lambda: consoles.seconds)
+    monkeypatch.setattr(notifier, "time", clock, raising=False)
+    hook.status = 429
+    hook.headers = {"Retry-After": value}
+    for _ in range(minutes):
+        consoles.minute(9)
+    assert len(hook.requests) == 1
+    hook.status = 204
+    consoles.minute(9)
+    assert events(hook) == ["raised"]
