@@ -18,6 +18,7 @@ from kavka.broker.fetch.sessions import FetchContext, FetchSession
 from kavka.broker.network.writer import memory_to_send
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.request import Pending, Raw
+from kavka.broker.statistics.missed_offsets import note_missed
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import NodeEndpoint
 from kavka.storage.log.fetch_slice import FetchSlice
@@ -29,7 +30,6 @@ if TYPE_CHECKING:
 FETCH: Final = 1  # the API key
 
 _SMALL_RESPONSE_BYTES: Final = 1 << 16  # record bytes; larger responses are not copied again
-_MISSED_OFFSETS_MAX: Final = 10_000
 _FIRST_WITH_LEADER_HINTS: Final = 16  # KIP-951
 HINTED_ERRORS: Final = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 
@@ -213,9 +213,7 @@ def _record_metrics(
 def _note_missed_offset(broker: FetchServices, partition: "Partition", offset: int) -> None:
     """Remember that a consumer asked for deleted records, so that an alarm can name its group."""
     if offset < partition.log.log_start_offset:
-        if len(broker.missed_offsets) >= _MISSED_OFFSETS_MAX:
-            broker.missed_offsets.clear()
-        broker.missed_offsets[partition.topic_partition] = offset
+        note_missed(broker.missed_offsets, partition.topic_partition, offset)
 
 
 def _add_leader_hints(

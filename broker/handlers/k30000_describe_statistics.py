@@ -69,6 +69,7 @@ def _describe_broker(broker: "Broker") -> BrokerStatistics:
         listeners=_describe_listeners(broker),
         apis=[_describe_api(key, counter) for key, counter in broker.apis.items() if counter.count],
         unclean_elections=broker.controller.unclean_elections,
+        denials=0 if broker.authorizer is None else broker.authorizer.denials,
     )
 
 

@@ -34,6 +34,20 @@ def _failed_coordinators(broker: "Broker") -> Iterator[str]:
                 yield f"{topic}-{index} could not be loaded"
 
 
+def _failing_writes(broker: "Broker") -> Iterator[str]:
+    """Name the failing leaders, except on a full or offline disk, which has its own alarm."""
+    if broker.capacity.rejection_reasons():
+        return
+    now = broker.clock.monotonic()
+    for each in broker.replicas:
+        series = each.failed_writes
+        if series is None or not series.is_lasting:
+            continue
+        is_serving = each.is_leader and each.log.health.offline is None
+        if is_serving and series.is_ongoing(each.log.log_end_offset, now):
+            yield f"{each.topic_partition}: {series.error}"
+
+
 def _group_limit(broker: "Broker") -> Iterator[str]:
     groups = broker.groups_on_demand.if_created
     if groups is not None and groups.registry.is_full:
@@ -77,4 +91,5 @@ _INSPECTIONS: Final[Mapping[Kind, Callable[["Broker"], Iterable[str]]]] = {
     Kind.CLEANUP_STOPPED: _stopped_cleanups,
     Kind.CREDENTIAL_INVALID: lambda broker: broker.authentication.invalid_credentials(),
     Kind.METADATA_INVALID: _invalid_metadata,
+    Kind.WRITES_FAILING: _failing_writes,
 }

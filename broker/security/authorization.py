@@ -139,6 +139,7 @@ def is_allowed(
         return True
     from kavka.audit.log import audit_denied
 
+    broker.authorizer.denials += 1
     shown = CLUSTER_NAME if resource is Resource.CLUSTER else name
     action = keys.api_name(request.key)
     audit_denied(request, action, operation.kafka_name, f"{resource.kafka_name}:{shown}")

@@ -32,7 +32,7 @@ def describe_machine(
 
     A metric that is unavailable has the value -1.
     """
-    response = DescribeMachineResponse()
+    response = DescribeMachineResponse(host_cores=os.cpu_count() or -1)
     if platform.HAS_PROC:
         for read in (_load, _cpu, _memory, _resident, _loop, _files):
             _try(partial(read, response, root))

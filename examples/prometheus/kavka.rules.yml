@@ -29,7 +29,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "Broker down"
+          summary: "Broker down{{ range query (printf `max by (broker) (kavka_broker_down{job=%q}) == 1` $labels.job) }} (broker {{ .Labels.broker }}){{ end }}"
           description: "Check the broker's log for the cause, then restart it."
       - alert: KavkaNoController
         expr: max by (job) (kavka_health_condition{condition="no_controller"}) == 1
@@ -185,6 +185,13 @@ groups:
         annotations:
           summary: "New clients cannot connect"
           description: "Find the client that holds the connections on the broker's page, or raise the limit."
+      - alert: KavkaWritesFailing
+        expr: max by (job) (kavka_health_condition{condition="writes_failing"}) == 1
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "Writes keep failing"
+          description: "Check the volume's free space and inodes, the open file limit and the broker's log."
       - alert: KavkaListenerFailed
         expr: max by (job) (kavka_health_condition{condition="listener_failed"}) == 1
         for: 1m
@@ -212,7 +219,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Hanging transaction"
-          description: "Consumers with read_committed cannot read past it. Run kavka transactions find-hanging, then kavka transactions abort."
+          description: "Consumers with read_committed cannot read past it. Run kavka transactions find-hanging --topic TOPIC, then kavka transactions abort."
       - alert: KavkaCleanupStopped
         expr: max by (job) (kavka_health_condition{condition="cleanup_stopped"}) == 1
         for: 1m
@@ -282,7 +289,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Notification channel failing"
-          description: "Correct the channel and send a test, or delete it."
+          description: "Correct the channel and send a test, or correct the heartbeat's URL. Or delete it."
       - alert: KavkaHealthUnreported
         expr: max by (job) (kavka_health_advice{condition="health_unreported"}) == 1
         for: 2m
@@ -316,8 +323,8 @@ groups:
         for: 0m
         labels: {severity: warning}
         annotations:
-          summary: "Records deleted before a group read them"
-          description: "Add consumers, or lengthen the topic's retention."
+          summary: "Records deleted before a group committed them"
+          description: "The group may have missed them, unless it stores its offsets elsewhere. Check its consumers, add more, or lengthen the topic's retention."
       - alert: KavkaTokenExpiring
         expr: max by (job) (kavka_health_advice{condition="token_expiring"}) == 1
         for: 0m

@@ -45,6 +45,7 @@ class Kind(StrEnum):
     TOKEN_EXPIRING = auto()
     SCRAPE_REJECTED = auto()
     RECORDS_LOST = auto()
+    WRITES_FAILING = auto()
 
 
 class StandingProblems:

@@ -27,6 +27,7 @@ from kavka.management.metrics.values import (
     unreported_partitions,
     volume_usage,
 )
+from kavka.protocol.messages.k30000_describe_statistics import BrokerStatistics
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
@@ -101,6 +102,14 @@ HEALTH_METRICS: Final[Mapping[str, Metric]] = {
         ),
         ("certificate_days_left", BROKER, "d", tr("Days until the first certificate expires")),
         ("saturation", BROKER, PERCENT, tr("Share of the time in which requests had to queue")),
+        (
+            "failed_logins",
+            BROKER,
+            COUNT,
+            tr("Failed SASL authentications and TLS handshakes in the last minute"),
+        ),
+        ("denied_operations", BROKER, COUNT, tr("Unauthorized operations in the last minute")),
+        ("rejected_writes", BROKER, COUNT, tr("Failed Produce requests in the last minute")),
     )
 }
 
@@ -108,6 +117,8 @@ DEFAULT_ALARMS: Final = {
     name: each.alarm for name, each in CONDITIONS.items() if isinstance(each.alarm, DefaultAlarm)
 }
 """The health conditions that no threshold rule covers. Each gets a metric and a rule of its own."""
+FLAGS: Final = ("broker_alive", "active_controllers", "producers_blocked", *DEFAULT_ALARMS)
+"""The metrics that are either 0 or 1."""
 _CONDITION_METRICS: Final = {
     name: Metric(
         name,
@@ -127,6 +138,7 @@ ALARM_METRICS: Final[Mapping[str, Metric]] = {
 """All metrics that an alarm rule can use."""
 
 _CLIENT_RATES: Final = ("broker_bytes_in_rate", "broker_bytes_out_rate")
+_PRODUCE: Final = 0  # the API key
 _MS_PER_DAY: Final = 86_400_000
 _MS: Final = 1000
 
@@ -245,6 +257,9 @@ def _broker_metrics(
     if broker is None:
         return {}
     result = {"volume_usage": volume_usage(broker.machine) if broker.machine.budget > 0 else None}
+    earlier = None if before is None else before.brokers.get(node)
+    if earlier is not None:
+        result.update(_new_failures(earlier.counted, broker.counted))
     report = broker.report
     if report is None:
         return result
@@ -258,9 +273,26 @@ def _broker_metrics(
     rates = [metrics[name][key] for name in _CLIENT_RATES if key in metrics.get(name, ())]
     if rates and report.bandwidth > 0:
         result["bandwidth_usage"] = 100 * max(rates) / report.bandwidth
-    earlier = None if before is None else before.brokers.get(node)
     if earlier is not None and earlier.report is not None:
         deleted = report.deleted_segments - earlier.report.deleted_segments
         # The counter decreases only if the broker restarted from 0.
         result["segments_deleted_early"] = report.deleted_segments if deleted < 0 else deleted
     return result
+
+
+def _new_failures(earlier: BrokerStatistics, later: BrokerStatistics) -> dict[str, int]:
+    """Count the failures of clients between two readings of a broker, by metric."""
+    has_restarted = earlier.started_ms != later.started_ms
+    known = {} if has_restarted else _failures(earlier)
+    # A sum decreases when a listener is removed.
+    return {name: max(count - known.get(name, 0), 0) for name, count in _failures(later).items()}
+
+
+def _failures(counted: BrokerStatistics) -> dict[str, int]:
+    totals = {
+        "failed_logins": sum(each.failed_logins for each in counted.listeners),
+        "rejected_writes": sum(each.errors for each in counted.apis if each.key == _PRODUCE),
+    }
+    if counted.denials >= 0:
+        totals["denied_operations"] = counted.denials
+    return totals

@@ -1,10 +1,10 @@
-"""The search for running groups whose unread records were deleted."""
+"""The search for running groups whose uncommitted records were deleted."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kavka.client.admin.groups import Group, describe_groups
+from kavka.client.admin.groups import GroupLag, lag
 from kavka.client.admin.statistics import Reading
 from kavka.client.diagnostics.checks import format_list
 from kavka.management.metrics.values import leader_statistics
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 _MARKERS: Final = 1  # a group that has read everything may not have committed past the last marker
 _LOOK_BACK_SECONDS: Final = 330.0  # older offsets could blame a group for another one's fetch
+_READER_SHARE: Final = 0.5  # of the written bytes; leaves room for fetches around a reading
 
 _Key = tuple[str, TopicPartition]  # a group, and one of its partitions
 
@@ -27,6 +28,57 @@ class _Position(NamedTuple):
     offset: int
     leader: PartitionStatistics
     at: float  # of the latest reading that had this offset
+
+    @property
+    def is_below_start(self) -> bool:
+        """Whether records at and after the offset are deleted."""
+        return 0 <= self.offset < self.leader.log_start_offset - _MARKERS
+
+
+class _Step(NamedTuple):
+    """Two positions of a group in a partition."""
+
+    earlier: _Position
+    later: _Position
+
+    @property
+    def has_risen(self) -> bool:
+        """Whether the group has committed a higher offset."""
+        return self.later.offset > self.earlier.offset
+
+    @property
+    def has_missed(self) -> bool:
+        """Whether a consumer needed a deleted offset that the group had not committed.
+
+        A consumer resets such an offset within seconds, so no reading may show it.
+        """
+        before = self.earlier.leader
+        now = self.later.leader
+        has_failed = now.failed_fetches > before.failed_fetches
+        # A share group's fetch skips the deleted records without an error.
+        has_skipped = (
+            now.leader_id == before.leader_id and now.missed_offset != before.missed_offset
+        )
+        may_be_own = 0 <= self.earlier.offset <= now.missed_offset < now.log_start_offset - _MARKERS
+        return (has_failed or has_skipped) and may_be_own
+
+    def is_passed(self, has_transactions: bool) -> bool:
+        """Return whether a deletion has left the group's offset below the partition's start."""
+        start = self.later.leader.log_start_offset
+        has_deleted = start > self.earlier.leader.log_start_offset
+        # If no record follows, the rest may have been aborted, and so never gets committed.
+        may_be_aborted = has_transactions and start == self.later.leader.high_watermark
+        return has_deleted and self.later.is_below_start and not may_be_aborted
+
+    def reads_without_commits(self, committing_groups: int) -> bool:
+        """Return whether the offset is long deleted, and a reader that commits nothing keeps up.
+
+        That reader could be another client, so the first deletion is never excused.
+        """
+        served = self.later.leader.bytes_out - self.earlier.leader.bytes_out
+        written = self.later.leader.bytes_in - self.earlier.leader.bytes_in
+        has_further_reader = served >= (committing_groups + _READER_SHARE) * written
+        return self.earlier.is_below_start and not self.has_risen and has_further_reader
 
 
 class OvertakenSearch:
@@ -45,38 +97,60 @@ class OvertakenSearch:
         positions = _positions(now)
         earlier_leaders = {} if before is None else leader_statistics(before)
         has_transactions = TRANSACTION_STATE_TOPIC in now.topics
-        passed: defaultdict[str, dict[TopicPartition, bool]] = defaultdict(dict)
+        steps: dict[_Key, _Step] = {}
         for (group, tp), later in positions.items():
             earlier = self._searched.get((group, tp))
             if earlier is None and tp in earlier_leaders:  # the group's first commit
                 earlier = later._replace(leader=earlier_leaders[tp])
-            if earlier is not None and _is_passed(earlier, later, has_transactions):
-                passed[group][tp] = later.offset > earlier.offset
+            if earlier is not None:
+                steps[group, tp] = _Step(earlier, later)
+        committing = Counter(tp for (_, tp), step in steps.items() if step.has_risen)
+        passed: defaultdict[str, dict[TopicPartition, _Step]] = defaultdict(dict)
+        for (group, tp), step in steps.items():
+            is_left_behind = step.is_passed(has_transactions) and not step.reads_without_commits(
+                committing[tp]
+            )
+            if is_left_behind or step.has_missed:
+                passed[group][tp] = step
         found = await self._running(passed) if passed else []
         self._searched |= positions
         return found
 
-    async def _running(self, passed: Mapping[str, Mapping[TopicPartition, bool]]) -> list[str]:
-        """Name the groups that use a passed partition. ``passed`` says whether each offset rose."""
+    async def _running(self, passed: Mapping[str, Mapping[TopicPartition, _Step]]) -> list[str]:
+        """Name the groups that use a passed partition."""
         async with self._brokers.cluster() as cluster:
-            groups = await describe_groups(cluster, sorted(passed))
+            groups = await lag(cluster, sorted(passed))
         found: list[str] = []
         for name, group in groups.items():
-            members = group.members if isinstance(group, Group) else []
-            assigned = {tp for member in members for tp in member.assigned_partitions()}
-            # A consumer that assigns its partitions itself is no member, but it commits.
-            affected = [tp for tp, has_risen in passed[name].items() if has_risen or tp in assigned]
+            affected = list(_confirmed(passed[name], group)) if isinstance(group, GroupLag) else []
             if affected:
                 subject = tr("group %(name)s", name=name)
                 found.append(f"{subject}: {format_list(map(str, sorted(affected)))}")
         return found
 
 
+def _confirmed(steps: Mapping[TopicPartition, _Step], now: GroupLag) -> Iterator[TopicPartition]:
+    """Yield the passed partitions that a group uses, unless its current offset clears it.
+
+    A reading's offsets are older than its log starts. In between, Kafka Streams can commit records
+    and purge them.
+    """
+    assigned = {tp for member in now.group.members for tp in member.assigned_partitions()}
+    offsets = {(each.topic, each.partition): each.offset for each in now.partitions}
+    for tp, step in steps.items():
+        offset = offsets.get(tp)
+        is_still_passed = offset is not None and step.later._replace(offset=offset).is_below_start
+        # A consumer that assigns its partitions itself is no member, but it commits.
+        is_used = step.has_risen or tp in assigned
+        if is_used and (is_still_passed or step.has_missed):
+            yield tp
+
+
 def _positions(reading: Reading) -> dict[_Key, _Position]:
     leaders = leader_statistics(reading)
     return {
         (group, tp): _Position(offset, leaders[tp], reading.at)
-        for group in reading.groups.keys() - reading.share_lags.keys()
+        for group in reading.groups
         for tp, offset in reading.groups[group].items()
         if tp in leaders
     }
@@ -93,16 +167,3 @@ def _still_valid(
             yield (group, tp), position._replace(at=now.at)
         elif not is_deleted and now.at - position.at <= _LOOK_BACK_SECONDS:
             yield (group, tp), position
-
-
-def _is_passed(earlier: _Position, later: _Position, has_transactions: bool) -> bool:
-    """Return whether a partition's start has overtaken a group between two positions."""
-    start = later.leader.log_start_offset
-    has_deleted = start > earlier.leader.log_start_offset
-    # If no record follows, the rest may have been aborted, and so never gets committed.
-    may_be_aborted = has_transactions and start == later.leader.high_watermark
-    is_behind_start = 0 <= later.offset < start - _MARKERS and not may_be_aborted
-    # A consumer resets such an offset within seconds, so its failed fetch counts too.
-    has_failed = later.leader.failed_fetches > earlier.leader.failed_fetches
-    has_missed = 0 <= earlier.offset <= later.leader.missed_offset < start - _MARKERS
-    return (has_deleted and is_behind_start) or (has_failed and has_missed)

@@ -11,7 +11,7 @@ from typing import Annotated, Final, Literal, get_args
 import msgspec
 
 from kavka.client.diagnostics.health import CAPACITY_ADVICE, SATURATED_PERCENT, SATURATION_ADVICE
-from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS
+from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS, FLAGS
 from kavka.management.metrics.names import DIMENSIONS
 from kavka.runtime.texts import tr
 
@@ -110,9 +110,10 @@ def _rule(
     name: str, metric: str, comparison: Comparison, threshold: float, level: Level, advice: str,
     *, periods: int = 3, enabled: bool = True, statistic: Statistic = "raw", period: int = 1,
 ) -> Rule:  # fmt: skip
+    description = "" if metric in FLAGS else ALARM_METRICS[metric].meaning
     return Rule(
         name=name, figure=metric, comparison=comparison, threshold=threshold, level=level,
-        description=ALARM_METRICS[metric].meaning, advice=advice, periods=periods, enabled=enabled,
+        description=description, advice=advice, periods=periods, enabled=enabled,
         statistic=statistic, period=period, near_limit=metric in _LIMIT_METRICS,
     )  # fmt: skip
 
@@ -339,8 +340,10 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
 }
 """Built-in rules by ID."""
 
-# Misleading advice that is stored with a built-in rule if an earlier release edited it.
-_FORMER_ADVICE: Final = (
+# Misleading texts that are stored with a built-in rule if an earlier release edited it.
+_FORMER_FLAG_ENDING: Final = ", otherwise 0"
+_FORMER_TEXTS: Final = (
+    "Records deleted before a group read them",
     "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions.",
     "Delete topics or records, shorten retention, or add disk space.",
     "Expand the disk, reduce the retention of large topics, or reassign partitions to "
@@ -356,9 +359,13 @@ def with_built_in_texts(name: str, rule: Rule) -> Rule:
     """
     built_in = BUILT_IN_RULES.get(name, rule)
     texts = {field: getattr(built_in, field) for field in ("name", "description", "advice")}
-    same = {field: text for field, text in texts.items() if text == getattr(rule, field)}
-    if rule.advice in _FORMER_ADVICE:
-        same["advice"] = built_in.advice
+    same = {
+        field: text
+        for field, text in texts.items()
+        if getattr(rule, field) in (text, *_FORMER_TEXTS)
+    }
+    if rule.description.endswith(_FORMER_FLAG_ENDING):
+        same["description"] = built_in.description
     return msgspec.structs.replace(rule, **same)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from kavka.management.alarms.evaluation import Alarm
-from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS
+from kavka.management.alarms.facts import ALARM_METRICS, DEFAULT_ALARMS, FLAGS
 from kavka.management.alarms.rules import BUILT_IN_RULES, Rule
 from kavka.management.metrics.names import (
     BYTE,
@@ -38,10 +38,11 @@ _TITLES: Final = {
     "bandwidth_usage": tr("Bandwidth usage"),
     "certificate_days_left": tr("Certificate validity"),
     "saturation": tr("Saturation"),
+    "failed_logins": tr("Failed logins"),
+    "denied_operations": tr("Denied operations"),
+    "rejected_writes": tr("Rejected writes"),
     **{name: each.name for name, each in DEFAULT_ALARMS.items()},
 }
-# The metrics that are either 0 or 1.
-_FLAGS: Final = ("broker_alive", "active_controllers", "producers_blocked", *DEFAULT_ALARMS)
 _SUFFIXES: Final = {PERCENT: " %", MILLISECONDS: " ms", PER_SECOND: "/s"}
 _DECIMALS_MAX: Final = 6
 
@@ -105,7 +106,7 @@ def _ending_of(alarm: Alarm, rule: Rule | None) -> str:
 
 def value_of(alarm: Alarm, rule: Rule | None) -> str:
     """Return an alarm's value with its unit, or an empty string if the value adds nothing."""
-    if _is_built_in(alarm) and alarm.figure in _FLAGS:
+    if _is_built_in(alarm) and alarm.figure in FLAGS:
         return ""
     if alarm.state == "cleared":
         # The last value is outdated if its series or its rule went away.

@@ -13,6 +13,10 @@ class InvalidInstanceState(InstanceError):
     """The instance's state does not allow the operation."""
 
 
+class RestartRefused(InstanceError):
+    """A rolling restart left a broker running, because a topic has too few replicas without it."""
+
+
 class ImmutableSetting(InstanceError):
     """The setting cannot be changed after the instance is created."""
 

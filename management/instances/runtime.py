@@ -24,7 +24,7 @@ from kavka.management.instances import (
     systemd,
 )
 from kavka.management.instances.connection import connect_to_instance, unregistered_brokers
-from kavka.management.instances.errors import InstanceError, StartFailed
+from kavka.management.instances.errors import InstanceError, RestartRefused, StartFailed
 from kavka.management.instances.home import Folder
 from kavka.management.instances.instance import LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import ProcessSupervisor, Program
@@ -213,7 +213,7 @@ class InstanceRuntime:
         ids = node.of_all_brokers(node.id)
         async with connect_to_instance(self.folder.path, instance) as cluster:
             if (reason := await restart_blocker(cluster, *ids, assume_in_sync=True)) is not None:
-                raise InstanceError(
+                raise RestartRefused(
                     tr(
                         "%(name)s cannot be restarted safely, even with all replicas in sync: "
                         "%(reason)s",

@@ -16,7 +16,7 @@ from typing import IO, Final
 from msgspec.structs import replace
 
 from kavka.management.instances import further_brokers, zookeeper
-from kavka.management.instances.errors import InstanceError, InstanceNotFound
+from kavka.management.instances.errors import InstanceError, InstanceNotFound, RestartRefused
 from kavka.management.instances.files import rotate_logs
 from kavka.management.instances.home import SUPERVISOR, Folder
 from kavka.management.instances.instance import Instance, PendingOperation
@@ -192,6 +192,11 @@ class Supervisor:
             for number in range(work.step, len(steps)):
                 instance = self._record_step(number, steps[number].label)
                 await steps[number].do(instance)
+        except RestartRefused as refusal:  # no incident: all brokers run, and the caller is told
+            reason = str(refusal)
+            log.warning("Operation %s was refused: %s", work.operation, reason)
+            self._folder.change(lambda current: self._ended(current, work, reason))
+            return
         except _FAILURES as failure:
             error = str(failure)
         except Exception as defect:

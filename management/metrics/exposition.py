@@ -87,8 +87,10 @@ def _health(
         [((), float(bool(sample.lower_bounds)))],
     )
     facts = facts_of(sample.reading)._replace(console_problems=console_problems)
-    results = assess_conditions(facts).items()
-    known = {name: float(each.is_problem) for name, each in results if each.state != "unknown"}
+    results = assess_conditions(facts)
+    known = {
+        name: float(each.is_problem) for name, each in results.items() if each.state != "unknown"
+    }
     writer.metric(  # on every broker, because the cluster may have no controller
         "kavka_health_condition",
         "gauge",
@@ -102,6 +104,14 @@ def _health(
         "1 if this deserves attention, although it fails no health check",
         ("condition",),
         [((name,), value) for name, value in known.items() if not CONDITIONS[name].check],
+    )
+    down = results["broker_down"].brokers
+    writer.metric(
+        "kavka_broker_down",
+        "gauge",
+        "1 if that broker is down, as seen from this broker",
+        ("broker",),
+        [((str(node),), float(node in down)) for node in sample.reading.brokers],
     )
 
 

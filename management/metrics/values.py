@@ -209,7 +209,7 @@ def _broker(result: Values, node: str, reading: BrokerReading) -> None:
     metrics = {
         "broker_data_size": size,
         "broker_connections": reading.counted.connections,
-        "broker_cpu_core_load": _ratio(machine.load, machine.cores, 1.0),
+        "broker_cpu_core_load": _ratio(machine.load, reading.host_cores, 1.0),
         "broker_memory_usage": _ratio(machine.memory_used, machine.memory_total),
         "broker_heap_usage": _ratio(machine.resident, machine.memory_total),
         "broker_disk_usage": disk_usage(machine, size + reading.truncated_bytes),

@@ -60,6 +60,7 @@ class BrokerStatistics(Struct):
     listeners: list[ListenerStatistics] = array(ListenerStatistics)
     apis: list[ApiStatistics] = array(ApiStatistics)  # only APIs that received requests
     unclean_elections: int = int64()  # unclean leader elections performed by this broker
+    denials: int = int64(tag=0, default=-1)  # operations that the authorizer denied
 
 
 class PartitionStatistics(Struct):
@@ -79,7 +80,7 @@ class PartitionStatistics(Struct):
     fetches: int = int64()  # consumer Fetch requests that returned records
     failed_fetches: int = int64()  # consumer Fetch requests that returned an error
     min_isr: int = int32()  # gauge: min.insync.replicas, capped at the replication factor
-    missed_offset: int = int64(tag=0, default=-1)  # of the last consumer Fetch below the log start
+    missed_offset: int = int64(tag=0, default=-1)  # the last deleted offset that a consumer needed
 
 
 class TopicStatistics(Struct):

@@ -42,3 +42,4 @@ class DescribeMachineResponse(Message, key=30_005, versions=(0, 0), flexible=0):
     disk_written: int = int64(default=-1)  # counter
     budget: int = int64(default=-1)  # capacity.budget.bytes, if set
     disks: list[Disk] = array(Disk)
+    host_cores: int = int32(tag=0, default=-1)  # all cores, which the load and CPU times cover

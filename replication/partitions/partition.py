@@ -34,6 +34,7 @@ from kavka.protocol.records.batch import (
     iter_batches,
 )
 from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER, TopicPartition
+from kavka.replication.partitions.failed_writes import FailedWrites, with_failure
 from kavka.replication.partitions.isr import (
     NEVER,
     Isr,
@@ -109,6 +110,7 @@ class Partition:
         "deleted",
         "elsewhere",
         "epoch_start_offset",
+        "failed_writes",
         "index",
         "is_leader",
         "is_new_copy",
@@ -172,6 +174,7 @@ class Partition:
         """
         self.repair = RepairState()
         self.traffic = PartitionTraffic()
+        self.failed_writes: FailedWrites | None = None
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
         self._lag_max = lag_max
@@ -447,6 +450,11 @@ class Partition:
         return self.log.high_watermark
 
     # -- writing ----------------------------------------------------------------------------
+
+    def note_failed_write(self, error: Exception) -> None:
+        """Remember the error of a leader's append, for the health report."""
+        now = self._clock.monotonic()
+        self.failed_writes = with_failure(self.failed_writes, error, self.log.log_end_offset, now)
 
     def append_as_leader(
         self,

@@ -227,8 +227,10 @@ class ReplicaManager:
             capacity.admit(partition.log)
         try:
             info = partition.append_as_leader(batches, acks, origin)
-        except KafkaError as error:
-            partition.log.producers.note_rejected(named_header(batches[0][0]), error.code)
+        except Exception as error:
+            partition.note_failed_write(error)
+            if isinstance(error, KafkaError):
+                partition.log.producers.note_rejected(named_header(batches[0][0]), error.code)
             raise
         size = info.size
         capacity.credit -= size
@@ -249,7 +251,11 @@ class ReplicaManager:
         """Do what :meth:`append` does for one batch of a client, on the append fast path."""
         log, capacity, info = partition.log, self.capacity, None
         if capacity.credit > 0 and not partition.under_min_isr:
-            info = log.try_append_next(header, batch, partition.leader_epoch)
+            try:
+                info = log.try_append_next(header, batch, partition.leader_epoch)
+            except Exception as error:
+                partition.note_failed_write(error)
+                raise
         if info is None:
             return self.append(partition, ((header, batch),), acks)
         _, _, _, _, size, _ = info

@@ -21,6 +21,11 @@ _SEVERITIES = {"critical": "critical", "major": "warning", "minor": "warning", "
 # Prometheus cannot tell a planned stop from a crash, so these wait for a restart to end.
 _RESTART_EFFECTS = ("broker_down", "no_controller", "offline_partitions", "under_min_isr")
 _RESTART_MINUTES = 2
+# In the summary, because a label would turn one outage into an alert for each broker.
+_DOWN_BROKERS = (
+    "{{ range query (printf `max by (broker) (kavka_broker_down{job=%q}) == 1` $labels.job) }}"
+    " (broker {{ .Labels.broker }}){{ end }}"
+)
 _THRESHOLD_RULES = ("disk-usage", "cpu-core-load", "memory-usage", "heap-usage")
 
 
@@ -45,6 +50,8 @@ def alerts() -> Iterator[Alert]:
         rule = BUILT_IN_RULES[alarm if isinstance(alarm, str) else name.replace("_", "-")]
         metric = "kavka_health_condition" if condition.check else "kavka_health_advice"
         alert = _alert(name, f'max by (job) ({metric}{{condition="{name}"}}) == 1', rule)
+        if name == "broker_down":
+            alert = alert._replace(summary=alert.summary + _DOWN_BROKERS)
         yield alert._replace(minutes=_RESTART_MINUTES) if name in _RESTART_EFFECTS else alert
     for name in _THRESHOLD_RULES:
         rule = BUILT_IN_RULES[name]

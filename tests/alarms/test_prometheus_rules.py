@@ -38,7 +38,7 @@ def test_each_rule_fires_and_resolves(promtool: str, tmp_path: Path) -> None:
         lines = Browser(broker.console).get("/metrics").text.splitlines()
     series = [{"series": 'up{job="kavka"}', "values": "1+0x4 0+0x4 1+0x4"}]
     for line in lines:
-        if line.startswith(("kavka_health_", "dms_broker_")):
+        if line.startswith(("kavka_health_", "kavka_broker_down", "dms_broker_")):
             bad = 100 if line.startswith("dms_") else 1
             name = line.rpartition(" ")[0].replace("{", '{job="kavka",')
             series.append({"series": name, "values": f"0+0x4 {bad}+0x4 0+0x4"})
@@ -57,6 +57,12 @@ def test_each_rule_fires_and_resolves(promtool: str, tmp_path: Path) -> None:
         firing(10, 0),
     ]
     case = {"interval": "1m", "input_series": series, "promql_expr_test": expected}
+    [down] = (each for each in alerts() if each.name == "KavkaBrokerDown")
+    named = {
+        "exp_labels": {"job": "kavka", "severity": "critical"},
+        "exp_annotations": {"summary": "Broker down (broker 1)", "description": down.advice},
+    }
+    case["alert_rule_test"] = [{"eval_time": "7m", "alertname": down.name, "exp_alerts": [named]}]
     cases = tmp_path / "cases.yml"
     cases.write_text(json.dumps({"rule_files": [str(PATH)], "tests": [case]}))
     subprocess.run([promtool, "check", "rules", PATH], check=True)

@@ -34,6 +34,7 @@ class Authorizer:
         "_table",
         "acls",
         "by_listener",
+        "denials",
         "open_by_default",
         "version",
     )
@@ -47,6 +48,7 @@ class Authorizer:
         by_listener: Mapping[str, frozenset[str]] | None = None,
     ) -> None:
         self.acls = acls
+        self.denials = 0  # counted by is_allowed(), which leaves out the filtering of listings
         self.version = 0  # increases whenever a decision may change
         self.open_by_default = open_by_default
         self._super_users = super_users

@@ -16,6 +16,7 @@ from kavka.broker.share.fetch.reader import ReadableBatches, without
 from kavka.broker.share.fetch.response import LeaderHints, PartitionResult, encode_response
 from kavka.broker.share.fetch.services import ShareFetchServices
 from kavka.broker.share.fetch.sessions import SessionPartition, ShareSession, TopicIdPartition
+from kavka.broker.statistics.missed_offsets import note_missed
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.replication.partitions.purgatory import DelayedOperation
@@ -170,6 +171,9 @@ class DelayedShareFetch(DelayedOperation):
     def _next_offset(self, share: SharePartition) -> int | None:
         """Return the first offset to acquire, or None if there is none yet."""
         records, partition_log = share.records, share.partition.log
+        if records.end_offset < partition_log.log_start_offset:
+            missed = self._broker.missed_offsets
+            note_missed(missed, partition_log.topic_partition, records.end_offset)
         records.advance_start(partition_log.log_start_offset)
         offset = records.next_offset(self._config.share_partition_max_record_locks)
         return offset if offset is not None and offset < self._bound(share) else None

@@ -26,6 +26,7 @@ class ShareFetchServices(RequestServices, AuthorizerProvider, Protocol):
     conversions: "Conversions"
     logs: "LogManager"
     metadata: "MetadataCache"
+    missed_offsets: dict[tuple[str, int], int]
     node_id: int
     peers: "Peers | None"
     purgatory: "Purgatory"

@@ -22,7 +22,7 @@ _RISKS: Final = {
     "earlier commit, or by auto.offset.reset.",
     "__share_group_state": "A share group's progress may be among them: it then repeats records.",
     "__transaction_state": "A transaction's state may be among them: afterwards, run "
-    "'kavka transactions find-hanging'.",
+    "'kavka transactions find-hanging --broker-id ID' for each broker.",
 }
 
 

@@ -61,6 +61,11 @@ class BrokerReading(NamedTuple):
         """The size of the records that truncations have set aside, or 0 if it is unknown."""
         return 0 if self.report is None else self.report.truncated_bytes
 
+    @property
+    def host_cores(self) -> float:
+        """The cores of the whole host. An older broker reports only those that it may use."""
+        return max(self.machine.host_cores, self.machine.cores)
+
     def event_loop_usage(self, earlier: "BrokerReading") -> float | None:
         """Return the event loop's CPU time in percent of one core, if the OS reports it."""
         elapsed = self.clock_us - earlier.clock_us

@@ -114,7 +114,7 @@ def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult
             tr(
                 "CPU usage %(percent)s%% of %(cores)s cores",
                 percent=f"{percent:.0f}",
-                cores=f"{machine.cores:g}",
+                cores=f"{now.host_cores:g}",
             )
         )
     own = now.event_loop_usage(before)

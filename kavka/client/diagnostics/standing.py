@@ -42,6 +42,12 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         tr("Find the client that holds the connections on the broker's page, or raise the limit."),
         "critical",
     ),
+    Kind.WRITES_FAILING: Meaning(
+        tr("Writes keep failing"),
+        tr("Check the volume's free space and inodes, the open file limit and the broker's log."),
+        "critical",
+        minutes=1,
+    ),
     Kind.LISTENER_FAILED: Meaning(
         tr("Listener not open"),
         tr("Free its address and restart the broker, or correct the setting listeners."),
@@ -58,7 +64,7 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         tr("Hanging transaction"),
         tr(
             "Consumers with read_committed cannot read past it. Run kavka transactions "
-            "find-hanging, then kavka transactions abort."
+            "find-hanging --topic TOPIC, then kavka transactions abort."
         ),
         minutes=1,
     ),
@@ -109,7 +115,7 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
     ),
     Kind.CHANNEL_FAILING: Meaning(
         tr("Notification channel failing"),
-        tr("Correct the channel and send a test, or delete it."),
+        tr("Correct the channel and send a test, or correct the heartbeat's URL. Or delete it."),
         from_console=True,
     ),
     Kind.HEALTH_UNREPORTED: Meaning(
@@ -140,8 +146,11 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         from_console=True,
     ),
     Kind.GROUP_OVERTAKEN: Meaning(
-        tr("Records deleted before a group read them"),
-        tr("Add consumers, or lengthen the topic's retention."),
+        tr("Records deleted before a group committed them"),
+        tr(
+            "The group may have missed them, unless it stores its offsets elsewhere. Check its "
+            "consumers, add more, or lengthen the topic's retention."
+        ),
         minutes=1,
         is_advice=True,
         from_console=True,

@@ -299,3 +299,38 @@ def test_only_a_responding_broker_is_blamed_for_unreported_health(consoles) -> N
     assert "broker 2" in consoles.sent[-1][1].text
     consoles.minute()
     assert consoles.events("health-unreported") == BOTH
+
+
+@pytest.mark.parametrize(
+    ("other", "is_broken", "is_withheld"),
+    [
+        ({"days": [7]}, True, True),
+        ({"level": "critical"}, True, True),
+        ({"on_raise": False}, True, True),
+        ({"level": "major"}, True, False),
+        ({"days": [7]}, False, False),
+    ],
+)
+def test_the_heartbeat_stops_if_nobody_hears_of_a_dead_pager(
+    consoles, other, is_broken, is_withheld
+) -> None:
+    consoles.channel("pager", enabled=is_broken)
+    consoles.channel("other", **other)
+    consoles.broken = {"pager"}
+    for _ in range(4):
+        consoles.minute(9)
+    assert consoles.heartbeats == (2 if is_withheld else 4)
+
+
+@pytest.mark.parametrize(("failures", "events"), [(1, []), (4, BOTH)])
+def test_a_heartbeat_that_keeps_failing_is_reported(
+    consoles, monkeypatch, failures, events
+) -> None:
+    consoles.channel()
+    results = [DeliveryError("404")] * failures + [None] * 3
+    monkeypatch.setattr(monitor, "ping", AsyncMock(side_effect=results))
+    for _ in results:
+        consoles.minute()
+    assert consoles.events("channel-failing") == events
+    assert not events or "Heartbeat URL: 404" in consoles.sent[0][1].text
+    assert not any("otherwise 0" in each.description for _, each in consoles.sent)

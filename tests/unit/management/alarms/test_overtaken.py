@@ -6,6 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kavka.client.admin.groups import GroupLag, PartitionLag
 from kavka.client.admin.statistics import Reading
 from kavka.management.alarms import console_problems, overtaken
 from kavka.management.alarms.facts import as_baseline
@@ -35,14 +36,19 @@ def reading(offset=20, start=10, *, leader=1, missed=-1, failed=0, **fields) -> 
 def alarms(monkeypatch):
     """A function that takes a reading per minute, and returns the minutes that find the group."""
 
-    def search(*readings: Reading, timeouts=()) -> list[int]:
-        async def describe_groups(cluster, names):
+    def search(*readings: Reading, timeouts=(), next_commit=None) -> list[int]:
+        async def lag(cluster, names):
             if minute in timeouts:
                 raise TimeoutError
             member = SimpleNamespace(assigned_partitions=lambda: [TP])
-            return dict.fromkeys(names, SimpleNamespace(members=[member]))
+            offsets = {name: next_commit or now.groups[name][TP] for name in names}
+            group = SimpleNamespace(members=[member])
+            return {
+                name: GroupLag(group, [PartitionLag(*TP, offset, None, None, None)])
+                for name, offset in offsets.items()
+            }
 
-        monkeypatch.setattr(overtaken, "describe_groups", describe_groups)
+        monkeypatch.setattr(overtaken, "lag", lag)
         clock = SimpleNamespace(monotonic=lambda: 3_600 * minute)  # earlier findings have expired
         monkeypatch.setattr(console_problems, "time", clock)
         problems = console_problems.ConsoleProblems(SimpleNamespace(cluster=nullcontext))
@@ -55,7 +61,6 @@ def alarms(monkeypatch):
                 found.append(minute)
         return found
 
-    monkeypatch.setattr(overtaken, "Group", SimpleNamespace)
     return search
 
 
@@ -133,3 +138,24 @@ def test_old_offsets_also_expire_while_searches_fail(alarms) -> None:
 
     healthy = [reading(20), *[reading(100, 50)] * 10, reading(110, 50, missed=30, failed=1)]
     assert not alarms(*map(beside_a_stuck_group, healthy), timeouts=range(1, 11))
+
+
+def test_a_commit_and_a_purge_within_a_reading_are_no_loss(alarms) -> None:
+    assert not alarms(reading(20), reading(40, 50), next_commit=50)
+
+
+@pytest.mark.parametrize(
+    ("readers", "minutes"),
+    [pytest.param(1, [1, 2, 3], id="stuck"), pytest.param(2, [1], id="offsets stored elsewhere")],
+)
+def test_a_group_that_reads_without_commits_is_named_only_once(alarms, readers, minutes) -> None:
+    readings = [reading(20, start) for start in (10, 30, 50, 70)]
+    for minute, each in enumerate(readings):
+        each.groups["healthy"] = {TP: 100 + minute}
+        each.brokers[1].partitions[TP].bytes_in = 1000 * minute
+        each.brokers[1].partitions[TP].bytes_out = 1000 * minute * readers
+    assert alarms(*readings) == minutes
+
+
+def test_a_stuck_share_group_is_named(alarms) -> None:
+    assert alarms(*(reading(20, start, share_lags={"g": {}}) for start in (10, 50))) == [1]
