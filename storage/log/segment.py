@@ -275,7 +275,8 @@ class Segment(SegmentReader):
         This is called after the batches are written, and when log recovery reads them.
         """
         if position == 0:
-            self._first_timestamp = max_timestamp
+            is_of_first_batch = timestamp_offset == last_offset
+            self._first_timestamp = max_timestamp if is_of_first_batch else None  # read on demand
             self.largest_append = size
         elif size > self.largest_append:
             self.largest_append = size

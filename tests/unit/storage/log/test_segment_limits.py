@@ -184,6 +184,18 @@ async def test_a_follower_rolls_too(has_timestamps) -> None:
         assert 9 <= len(log.segments) <= 13
 
 
+@in_loop
+async def test_a_new_replica_gets_the_segments_of_its_leader() -> None:
+    async with running() as leader, running() as follower:
+        source, copy = leader.log(), follower.log()
+        for age in range(70 * HOUR, 0, -10 * MINUTE):
+            leader.write(source, age=age)
+        while copy.log_end_offset < source.log_end_offset:
+            fetched = source.read(copy.log_end_offset, MB, source.log_end_offset)
+            copy.append_as_follower(memoryview(fetched.view()))
+        assert [each.size for each in copy.segments] == [each.size for each in source.segments]
+
+
 @pytest.mark.parametrize(
     ("topic", "configs", "fs", "segments"),
     [
