@@ -37,6 +37,7 @@ from kavka.protocol.records.control import ControlType, read_end_txn_marker
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.replication.partitions.partition import ACKS_ALL, Partition
+from kavka.storage.log.segment_limits import append_span_ms
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -105,7 +106,8 @@ def _append(
     if log.increment_log_start_offset(body.log_start_offset):
         broker.purgatory.notify(partition)
         audit_each(request, "DeleteRecords", [(f"Topic:{log.topic_partition}", ErrorCode.NONE)])
-    for batches in _steps(data, offset, min(_STEP_BYTES, log.config.segment_bytes)):
+    step_bytes = min(_STEP_BYTES, log.config.segment_bytes)
+    for batches in _steps(data, offset, step_bytes, append_span_ms(log.config)):
         counted = partition.traffic.messages_in  # the append would count unused offsets too
         offset = broker.replicas.append(partition, batches, ACKS_ALL).last_offset + 1
         partition.traffic.messages_in = counted + sum(
@@ -116,11 +118,12 @@ def _append(
 
 
 def _steps(
-    data: memoryview, first: int, step_bytes: int
+    data: memoryview, first: int, step_bytes: int, step_ms: int
 ) -> Iterator[list[tuple[BatchHeader, memoryview]]]:
     """Validate batches that must start at offset ``first``, and yield a few at a time."""
     step: list[tuple[BatchHeader, memoryview]] = []
     offset, step_start, end = first, 0, 0
+    step_end_ms = 0
     for pos, size, magic in iter_batches(data):
         if magic != 2 or not crc_ok(data, pos, size):
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"The batch at offset {offset} is corrupt")
@@ -135,9 +138,12 @@ def _steps(
         ):
             raise KafkaError(ErrorCode.INVALID_RECORD, f"The batch at offset {offset} is invalid")
         offset, end = header.next_offset, pos + size
-        if step and (end - step_start > step_bytes or len(step) == _STEP_BATCHES):
+        is_full = end - step_start > step_bytes or len(step) == _STEP_BATCHES
+        if step and (is_full or header.max_timestamp > step_end_ms):
             yield step
             step, step_start = [], pos
+        if not step:
+            step_end_ms = header.max_timestamp + step_ms
         step.append((header, data[pos:end]))
     if end != len(data):
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "The last batch is incomplete")

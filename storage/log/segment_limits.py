@@ -14,8 +14,10 @@ from typing import Final, NamedTuple, Protocol
 
 from kavka.config.topic import TOPIC_OPTIONS, TopicConfig
 from kavka.storage.log.segment import Segment
+from kavka.storage.producers.entry import ROW
 
 _RETENTION_PARTS: Final = 10
+_APPENDS_PER_SPAN: Final = 10  # with fewer, a copy's segments would end well before their limit
 _CAPACITY_PARTS: Final = 32
 """The number of segments of a log when the storage is full.
 
@@ -60,6 +62,13 @@ def applies_to(config: TopicConfig) -> bool:
     has_defaults = config.segment_ms == _DEFAULT_MS and config.segment_bytes == _DEFAULT_BYTES
     only_deletes = "delete" in config.cleanup_policy and not config.compact
     return has_defaults and only_deletes and not config.preallocate
+
+
+def append_span_ms(config: TopicConfig) -> int:
+    """Return how far apart the batches of one append should be at most, as no roll splits it."""
+    if applies_to(config) and config.retention_ms >= 0:
+        return config.retention_ms // _RETENTION_PARTS // _APPENDS_PER_SPAN
+    return _NEVER
 
 
 def affordable_rolls(free_bytes: int, total_inodes: int, free_inodes: int) -> int:
