@@ -496,6 +496,8 @@ def inodes(path: str) -> tuple[int, int]:
         found = os.statvfs(path)
     except OSError:
         return 0, 0
+    if found.f_favail < 0:  # as on CephFS, whose total counts only the inodes in use
+        return 0, 0
     return found.f_files, found.f_favail
 
 

@@ -6,6 +6,7 @@ import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import wraps
+from types import SimpleNamespace
 
 import pytest
 
@@ -14,7 +15,7 @@ from kavka.config.topic import resolve
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
-from kavka.storage.fs import File
+from kavka.storage.fs import File, FileSystem
 from kavka.storage.log import segment_limits
 from kavka.storage.log.log import Log
 from kavka.storage.memory_fs import MemoryFileSystem
@@ -296,6 +297,12 @@ async def test_a_volume_keeps_its_last_bytes_and_inodes(size, inodes, rolls) -> 
         await storage.guard.check()
         storage.write(log)
         assert len(log.segments) == 2 + rolls
+
+
+def test_a_volume_that_cannot_count_its_free_inodes_has_no_limit(monkeypatch) -> None:
+    as_on_cephfs = SimpleNamespace(f_files=5000, f_favail=-1)
+    monkeypatch.setattr("os.statvfs", lambda _: as_on_cephfs, raising=False)
+    assert segment_limits.affordable_rolls(100 * MB, *FileSystem().inodes("/data")) > 0
 
 
 @in_loop
