@@ -241,7 +241,9 @@ class LogFiles:
             self.roll_after = segment.first_timestamp + limit - segment.roll_jitter_ms
         return False
 
-    def claim_optional_roll(self, size: int, timestamp: int, now_ms: int) -> bool:
+    def claim_optional_roll(
+        self, size: int, timestamp: int, now_ms: int, producer_ids: int
+    ) -> bool:
         """Return whether to roll for the limits of ``segment_limits.py``, or else cache them.
 
         Call this after :meth:`should_roll` has returned False.
@@ -253,7 +255,7 @@ class LogFiles:
         if not segment.size:
             return False
         end = segment.size + size
-        limit = limits.limit_of(segment, config, self._segments.size + size)
+        limit = limits.limit_of(segment, config, self._segments.size + size, producer_ids)
         is_large = end > limit.size
         is_old = counted_timestamp(timestamp, config, now_ms) > limit.timestamp
         if (is_large or is_old) and limits.take_roll(self._clock.monotonic()):

@@ -460,7 +460,9 @@ class Log:
                     self.bounds.note_compacted()
             files.active.txn_index.preload()
             is_due = files.should_roll(size, timestamp, last, now_ms)
-            is_wanted = not is_due and files.claim_optional_roll(size, timestamp, now_ms)
+            is_wanted = not is_due and files.claim_optional_roll(
+                size, timestamp, now_ms, len(self.producers)
+            )
         if is_due:
             self.roll(now_ms, first)
         elif is_wanted:

@@ -29,6 +29,7 @@ _SEGMENTS_PER_DIRECTORY: Final = 30_000  # for each limit; they take 45 MB, and 
 _WORTH_A_SEGMENT_BYTES: Final = 64 << 20  # however many segments there are
 _RETENTION_BYTES_MIN: Final = 64 << 10
 _CAPACITY_BYTES_MIN: Final = 256 << 10  # a segment's other files add a twentieth to this
+_BYTES_PER_PRODUCER_MIN: Final = 4 * ROW.size  # each roll writes a snapshot with a row for each id
 _JITTER: Final = 0.2  # the largest part by which a partition's limits are lowered
 _STALE_BELOW: Final = 0.75  # cached limits are dropped once the space per log has shrunk to this
 _FAILURE_PAUSE_SECONDS: Final = 60.0
@@ -141,7 +142,9 @@ class SegmentLimits:
 
     # -- one segment --------------------------------------------------------------------------
 
-    def limit_of(self, active: Segment, config: TopicConfig, log_size: int) -> Limit:
+    def limit_of(
+        self, active: Segment, config: TopicConfig, log_size: int, producer_ids: int
+    ) -> Limit:
         """Return the limit of an active segment that has records. Raises OSError."""
         # Equal partitions would otherwise all roll in the same request.
         name = os.path.basename(active.directory)
@@ -149,11 +152,12 @@ class SegmentLimits:
         size = self._capacity_bytes(log_size)
         if config.retention_bytes >= 0:
             size = min(size, self._retention_bytes(config.retention_bytes, log_size))
+        size = max(int(size * scale), producer_ids * _BYTES_PER_PRODUCER_MIN)
         timestamp = _NEVER
         if config.retention_ms >= 0:
             span = max(config.retention_ms / self._parts(_RETENTION_PARTS), self._check_interval_ms)
             timestamp = _span_start(active, config.retention_ms) + int(span * scale)
-        return Limit(int(size * scale), timestamp)
+        return Limit(size, timestamp)
 
     def _parts(self, wanted: int) -> float:
         """Return into how many segments each log can be divided, up to ``wanted``."""

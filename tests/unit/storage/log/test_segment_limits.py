@@ -359,6 +359,20 @@ async def test_many_written_partitions_get_fewer_segments(written, expected, mon
 
 
 @in_loop
+async def test_producer_snapshots_take_much_less_space_than_the_records() -> None:
+    async with running() as storage:
+        log = storage.log(retention_bytes=MB)
+        now = storage.clock.wall_ms()
+        for number in range(3000):
+            append(log, "x", timestamp=now, producer_id=number, producer_epoch=0, base_sequence=0)
+        for _ in range(200):
+            storage.write(log, 10_000)
+        snapshots = log.producers.snapshots
+        stored = sum(storage.fs.stat(snapshots.path(each)).size for each in snapshots.offsets())
+        assert 0 < stored <= log.size / 4
+
+
+@in_loop
 async def test_few_rolled_segments_stay_open() -> None:
     async with running() as storage:
         log = storage.log()
