@@ -135,8 +135,10 @@ class _Member(Client, ShareConsumer):
         return bool(self._batch)
 
     def _process(self, value: bytes) -> int:
-        if value.startswith(CLEARTEXT) and value in self._ledger.accepted:
-            raise BrokenPromise(f"accepted record delivered again: {value.strip()} of {self.topic}")
+        write = value.startswith(CLEARTEXT) and self._ledger.writes.get(int(value.split()[1]))
+        is_unique = write and not write.may_be_duplicated(self.site.world.now)
+        if is_unique and value in self._ledger.accepted:
+            raise BrokenPromise(f"accepted record delivered again: {write} of {self.topic}")
         self._ledger.delivered.add(value)
         self._batch.append(value)
         return ACCEPT

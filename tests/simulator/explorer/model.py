@@ -53,6 +53,10 @@ class Write:
     offset: int | None = None  # once it was acknowledged or read
     stored_at: float = inf
 
+    def may_be_duplicated(self, now: float) -> bool:
+        """Return whether its retries have outlasted ``producer.id.expiration.ms``."""
+        return min(self.stored_at, now) - self.sent_at >= PRODUCER_RETENTION
+
     @property
     def may_be_visible(self) -> bool:
         owner = self.transaction

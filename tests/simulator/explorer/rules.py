@@ -7,7 +7,6 @@ from kavka.protocol.records.batch import Record
 from tests.simulator.explorer.model import (
     NO_OFFSET,
     OFFSET_RETENTION,
-    PRODUCER_RETENTION,
     TOMBSTONE_RETENTION,
     BrokenPromise,
     Ledger,
@@ -29,8 +28,7 @@ def identify(ledger: Ledger, records: list[Record], now: float) -> dict[Write, i
         write = ledger.writes.get(int(record.headers[0][1]))
         if write is None or (write.key, write.value) != (record.key, record.value):
             raise BrokenPromise(f"foreign record: {ledger.name} has {record}")
-        outlived_producer = min(write.stored_at, now) - write.sent_at >= PRODUCER_RETENTION
-        if write in offsets and not outlived_producer:
+        if write in offsets and not write.may_be_duplicated(now):
             raise BrokenPromise(f"duplicate: {ledger.name} has {write} at {record.offset} again")
         offsets[write] = record.offset
     return offsets
