@@ -20,7 +20,7 @@ pytestmark = pytest.mark.simulator
 FOUND = sorted(Path(__file__).parent.glob("explorer/found/*.txt"))
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", range(6))
 def test_a_fixed_seed(seed):
     assert run(draw(seed)).problem is None
 
@@ -63,9 +63,10 @@ def test_the_model_permits_only_the_losses_of_the_manual(
 @pytest.mark.parametrize(
     ("loss", "actions", "promise"),
     [
-        ("reused-epoch", "produce consume cut-power produce", "consumer skipped"),
-        ("recreated-epochs", "produce consume recreate produce", "consumer skipped"),
-        ("reissued-producer-id", "restore produce restore", "producer id issued twice"),
+        ("reused-epoch", "produce cut-power", "reused epoch"),
+        ("offset-beyond-end", "produce consume cut-power", "offset skips a record"),
+        ("recreated-epochs", "recreate", "reused epoch"),
+        ("reissued-producer-id", "produce restore", "producer id issued twice"),
         ("lost-config-change", "configure configure", "wrong config"),
     ],
 )

@@ -60,13 +60,17 @@ class Consumer(Process):
         ledger.consumed.update(each.serial for each in offsets)
 
     async def _committed(self, ledger: Ledger) -> int:
+        exposures = ledger.exposures
         found = await self.client.committed(ledger.name)
+        if ledger.is_open and ledger.exposures == exposures:
+            rules.check_nothing_skipped(ledger, found)
         if ledger.is_open:
             rules.check_position(ledger, found, self.world.now)
         return found
 
     async def _commit(self, ledger: Ledger, offset: int) -> None:
         began_at = self.world.now
+        ledger.last_commit_at = began_at
         ledger.position.begin(offset, began_at)
         await self.client.commit(ledger.name, offset)
         self.world.note(f"committed {ledger.name}@{offset}")

@@ -28,6 +28,12 @@ PATIENCE = 90.0  # virtual seconds for each stage of a recovery
 _ATTEMPTS = 20
 
 
+def _epoch_starts(log: Log, start: int) -> tuple:
+    """Return the leader epochs that began after offset ``start``, and had records."""
+    epochs = {offset: epoch for epoch, offset in log.leader_epochs.entries()}
+    return tuple((epoch, at) for at, epoch in epochs.items() if start < at < log.log_end_offset)
+
+
 class Judge:
     """Waits until a site has recovered, and holds it to the model. Raises BrokenPromise."""
 
@@ -179,6 +185,10 @@ class Judge:
             values = [rules.latest_values(ledger, each, start) for each in copies]
             if any(each != values[0] for each in values):
                 raise BrokenPromise(f"replicas differ: {ledger.name} has {values} on {[*logs]}")
+        if ledger.is_compacted and not ledger.exposures:
+            epochs = {number: _epoch_starts(log, start) for number, log in logs.items()}
+            if len(set(epochs.values())) > 1:
+                raise BrokenPromise(f"leader epochs differ: {ledger.name} has {epochs}")
         if "encrypted" in ledger.topic.features:
             for number, log in logs.items():
                 files = segment_files(self.site.nodes[number], log.topic_partition)

@@ -134,6 +134,7 @@ class Ledger:
         self.exposures = 0  # those that may have taken records
         # the consumer group
         self.position = Position()
+        self.last_commit_at = 0.0
         self.consumed: set[int] = set()
         self.may_have_stale_offset = False
         self.may_have_lowered_offsets = False
@@ -157,6 +158,7 @@ class Model:
         self.ledgers: dict[str, Ledger] = {}
         self.transactions: list[Transaction] = []
         self.producer_ids: set[int] = set()
+        self.producer_epochs: set[tuple[int, int]] = set()  # of initializations, with the id
         self.serials = itertools.count()
         self.replicas = {
             name: Replicas(site, name) for name in (OFFSETS, TRANSACTIONS, SHARE_STATE)
@@ -198,6 +200,8 @@ class Model:
     def expose(self, topic: str, exposure: Exposure) -> None:
         """Give up the promises that the guarantees do not make for this failure."""
         loss, safe_until = exposure
+        if topic == TRANSACTIONS and loss is Loss.ANYTHING:
+            self.producer_epochs = set()
         for each in self.transactions:
             if topic in each.topics and each.finished_at > safe_until:
                 each.loss = max(each.loss, loss)

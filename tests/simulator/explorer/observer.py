@@ -7,6 +7,7 @@ from unittest import mock
 
 from kavka.broker.health.lost_records import LostRecords
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.repairer import Repairer
 from kavka.storage.compaction.cleaning_pass import CleaningPass
 from kavka.storage.log.log import Log
@@ -34,10 +35,11 @@ def _tap(owner: object, name: str, before: Callable[..., None]):
 
 
 class Observer:
-    """Counts events, and reports a broker that takes an intact log for a damaged one."""
+    """Counts events, and checks the promises that clients would only rarely see broken."""
 
     def __init__(self, site: Site) -> None:
         self._site = site
+        self._histories: dict[tuple[TopicPartition, int], tuple] = {}  # by leader epoch
         self.damaged: set[tuple[Node, str]] = set()
         self.announced: set[str] = set()  # topics that an alarm about lost records has named
 
@@ -48,7 +50,20 @@ class Observer:
                 stack.enter_context(_tap(*target, partial(self._count, event)))
             stack.enter_context(_tap(Log, "found_damage", self._check_damage))
             stack.enter_context(_tap(LostRecords, "_report", self._note_alarm))
+            stack.enter_context(_tap(Partition, "become_leader", self._check_epoch))
             yield
+
+    def note_rollback(self, topics: Iterable[str]) -> None:
+        """Note a standalone broker's restore, which takes its epochs back and leaves no trace."""
+        self.announced.update(topics)
+        self._histories.clear()
+
+    def _check_epoch(self, partition: Partition, epoch: int) -> None:
+        """Check that a reused offset has another leader epoch, by which consumers notice it."""
+        losses = self._site.nodes[partition.node_id].losses
+        history = (partition.topic_id, partition.node_id, losses)
+        if self._histories.setdefault((partition.topic_partition, epoch), history) != history:
+            self._site.world.violation(f"reused epoch: {epoch} of {partition.topic_partition}")
 
     def _note_alarm(self, _: LostRecords, partitions: Iterable[TopicPartition]) -> None:
         self.announced.update(each.topic for each in partitions)

@@ -88,7 +88,12 @@ class Transactor(_Writer):
         """Begin a new epoch, which ends any earlier transaction."""
         self.forget()
         session = _Session(self.site, 2 if "transactions-v2" in self.site.features else 1)
+        issued = self.model.producer_epochs
         await session.initialize()
+        identity = (session.identity["producer_id"], session.identity["producer_epoch"])
+        if identity in self.model.producer_epochs:
+            raise BrokenPromise(f"predecessor not fenced: {identity} was issued twice")
+        issued.add(identity)  # a loss meanwhile has replaced the model's set
         self._session = session
 
     async def extend(self, ledger: Ledger, rng: Random) -> bool:

@@ -109,6 +109,15 @@ def check_position(ledger: Ledger, found: int, now: float) -> None:
     _check_offset(ledger, found, position.current | position.unconfirmed, "wrong offset")
 
 
+def check_nothing_skipped(ledger: Ledger, committed: int) -> None:
+    """Check that a group's offset covers no record that was sent after its latest commit."""
+    if ledger.may_have_stale_offset:
+        return
+    for write in ledger.writes.values():
+        if write.is_promised and write.sent_at > ledger.last_commit_at and write.offset < committed:
+            raise BrokenPromise(f"offset skips a record: {ledger.name}@{committed} skips {write}")
+
+
 def check_transactional_position(ledger: Ledger, found: int, now: float) -> None:
     allowed = {NO_OFFSET}
     for transaction, offset, sent_at in ledger.transactional_offsets:

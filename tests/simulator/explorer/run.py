@@ -43,6 +43,10 @@ class Run:
 
     def play(self) -> None:
         self.site.run(self._prepare())
+        if any(step.action == "restore" for step in self.schedule.steps):
+            for node in self.site.nodes.values():
+                self.faults.take_snapshot(node)
+                self.site.wait_until_ready()
         self.site.world.slowness = 0.03 if "slow" in self.site.features else 0.0
         for step in self.schedule.steps:
             self._take(step)
@@ -106,7 +110,7 @@ class Run:
             return False
         if is_standalone:  # as the manual demands
             self.restart_clients()
-            self.observer.announced.update(self.model.ledgers)  # only the operator can know
+            self.observer.note_rollback(self.model.ledgers)
         return True
 
     def flip_bit(self, topic: str, node: Node, rng: Random) -> bool:
