@@ -14,6 +14,7 @@ from kavka.replication import deleted_epochs
 from kavka.replication.controller import producer_ids
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.stale_replicas import StaleReplicas
+from kavka.replication.metadata import MetadataCache
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.replication.store.base import ANY_VERSION
 from kavka.storage.integrity.survey import BatchReader
@@ -47,6 +48,18 @@ def _configs_by_name(before: Any) -> Any:
         return before(self, {k: v for k, v in topic_ids.items() if not self.is_topic_cached(k)})
 
     return load
+
+
+def _forgets_configs_by_name(before: Any) -> Any:
+    def subscribe(self: MetadataCache, listener: Any) -> None:
+        def forget_unless_recreated(topic: str, topic_id: bytes) -> None:
+            if topic not in self.topics:
+                listener(topic, topic_id)
+
+        is_for_configs = isinstance(getattr(listener, "__self__", None), OverrideStore)
+        before(self, forget_unless_recreated if is_for_configs else listener)
+
+    return subscribe
 
 
 def _only_markers(before: Any) -> Any:
@@ -86,7 +99,10 @@ CHANGES = {
     "reused-epoch": [(startup, "leave_isrs", _resolves_to([]))],
     "reissued-producer-id": [(producer_ids, "id_from_clock", _returns(0))],
     "copy-without-epochs": [(reader, "encode_epochs", _returns([]))],
-    "inherited-configs": [(OverrideStore, "load_topics", _configs_by_name)],
+    "inherited-configs": [
+        (OverrideStore, "load_topics", _configs_by_name),
+        (MetadataCache, "on_topic_deleted", _forgets_configs_by_name),
+    ],
     "inherited-offsets": [(MarkerReader, "add_to", _only_markers)],
     "gap-as-damage": [(BatchReader, "__init__", _never_rolled)],
     "unclean-keys": [(StoredBounds, "note_overcompacted", _returns(None))],
