@@ -307,7 +307,8 @@ class Assembly:
     ) -> tuple[ReplicaManager, CapacityGuard]:
         config, clock, loop = self.config, self.clock, asyncio.get_running_loop()
         topic_configs = TopicConfigs(config, override_store, self.world.disk)
-        await logs.start(topic_configs.get)
+        topic_ids = {name: node.topic_id for name, node in topics.items() if node}
+        await logs.start(topic_configs.get, topic_ids)
         topic_configs.protect_unknown(logs, topics)  # before the tasks of ``logs`` first run
         purgatory = Purgatory(clock, loop)
         neighbours = None

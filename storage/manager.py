@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import os
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import cache, lru_cache, partial
 from typing import Final
 
@@ -37,6 +37,7 @@ from kavka.storage.directories.loading import DiscoveredLog, load_all, reject_du
 from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.directories.moves import LogDirMover
+from kavka.storage.directories.namesakes import set_aside_namesakes
 from kavka.storage.fs import FileSystem, storage_error
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.loader import LoadedLog, RecoveryStats, load_log
@@ -130,20 +131,24 @@ class LogManager:
 
     # -- start and stop -----------------------------------------------------------------------
 
-    async def start(self, topic_config: TopicConfigs) -> None:
+    async def start(
+        self, topic_config: TopicConfigs, topic_ids: Mapping[str, bytes] | None = None
+    ) -> None:
         """Load all logs in threads, then start the background tasks.
 
         ``topic_config`` returns a topic's configuration, or the broker defaults for a deleted
-        topic. On failure, unlocks the directories and raises LogDirectoryError, ConfigError, or
+        topic. ``topic_ids`` decides between two logs of one partition.
+
+        On failure, unlocks the directories and raises LogDirectoryError, ConfigError, or
         PermissionError if a file belongs to another user.
         """
         try:
-            await self._start(topic_config)
+            await self._start(topic_config, topic_ids or {})
         except BaseException:
             self.directories.unlock()
             raise
 
-    async def _start(self, topic_config: TopicConfigs) -> None:
+    async def _start(self, topic_config: TopicConfigs, topic_ids: Mapping[str, bytes]) -> None:
         loop = asyncio.get_running_loop()
         disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
         self._flusher = Flusher(loop, lambda path: disk_of(path).flushes)
@@ -167,6 +172,7 @@ class LogManager:
             pending_deletion += to_delete
             strays |= unused
         found = finish_handovers(self._fs, self.directories, found, self._random)
+        found = set_aside_namesakes(self._fs, self.directories, found, topic_ids, self._random)
         reject_duplicates(found)
         total = RecoveryStats()
         for one, loaded in await load_all(

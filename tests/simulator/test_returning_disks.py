@@ -1,0 +1,59 @@
+"""A log directory returns with the log of a topic that was recreated while it was offline."""
+
+import errno
+import os
+
+import pytest
+
+from kavka.protocol.messages import k20_delete_topics as k20
+from kavka.protocol.topics import TopicPartition
+from kavka.storage.log.topic_id import PARTITION_METADATA, write_topic_id
+from tests.simulator.blackouts.client import Client
+from tests.simulator.blackouts.site import Site
+
+pytestmark = pytest.mark.simulator
+
+TP = TopicPartition("t", 0)
+
+
+@pytest.mark.parametrize(
+    ("old_id", "new_id", "starts"),
+    [
+        ("deleted", "current", True),
+        ("deleted", None, True),
+        (None, "current", True),
+        (None, None, False),
+        ("current", "current", False),
+        ("deleted", "deleted", False),
+    ],
+)
+def test_the_broker_starts_if_the_topic_ids_leave_one_log(old_id, new_id, starts):
+    site = Site(1, 0, log_dirs="/data,/more")
+    client, node = Client(site), site.nodes[1]
+    ids = {"deleted": site.run(client.create("t", {}))}
+    site.run(client.produce("t", b"old"))
+    old_path = node.log(TP).directory
+    logs = node.process.broker.logs
+    node.process.stop = node.process.loop.create_future  # postpones the operator's restart
+    error = OSError(errno.EIO, os.strerror(errno.EIO))
+    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(TP), error)
+    deletion = k20.DeleteTopicsRequest(topic_names=["t"], timeout_ms=2000)
+    site.run(client.call(None, deletion, k20.DeleteTopicsResponse, 4))
+    ids["current"] = site.run(client.create("t", {}))
+    site.run(client.produce("t", b"new"))
+    new_path = node.log(TP).directory
+    node.kill(power=False)
+    (deleted,) = (each for each in node.fs.listdir("/data") if each.endswith("-delete"))
+    node.fs.rename(f"/data/{deleted}", old_path)  # the failed disk has not stored the deletion
+    for path, name in ((old_path, old_id), (new_path, new_id)):
+        node.fs.unlink(f"{path}/{PARTITION_METADATA}", missing_ok=True)
+        if name:
+            write_topic_id(node.fs, path, ids[name])
+
+    site.power_on()
+    site.wait(lambda: node.is_ready or "two log directories" in str(site.world.trace))
+    assert node.is_ready == starts
+    names = node.fs.listdir("/data")
+    assert any(each.endswith("-stray") for each in names) == starts
+    if starts:
+        assert site.run(client.read("t")) == [b"new"]
