@@ -239,8 +239,7 @@ def test_doctor_diagnoses_a_group_through_the_console(
     console_broker: TlsBroker, topic: str
 ) -> None:
     produce_numbers(console_broker.process, topic, 5)
-    reset = ("--reset-offsets", "--to-earliest", "--execute", "--topic", topic)
-    kavka(console_broker.process, "groups --group a/b", *reset)
+    kavka(console_broker.process, "consume --group a/b --from-beginning -n 1", topic, stdin="")
     done = run_command("doctor --console --group a/b")
     assert done.returncode == 1 and "FAIL" in done.stdout
     assert done.stdout == kavka(console_broker.process, "doctor --group a/b").stdout

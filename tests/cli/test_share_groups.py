@@ -11,6 +11,7 @@ from confluent_kafka import Producer, ShareConsumer
 
 from kavka.client.admin.groups import describe_groups
 from kavka.client.admin.topics import NewTopic, create_topics
+from kavka.client.diagnostics import group_progress
 from kavka.client.diagnostics.group import diagnose_group
 from kavka.testing import Kavka, KavkaCluster
 from tests.support.admin import produce_numbers, run_admin
@@ -145,7 +146,14 @@ def test_an_active_group_is_described_but_not_changed(broker, queue, member) -> 
     assert progress(broker, queue) == [["0", "0", "5"]]
 
 
-def test_the_diagnosis_points_at_unacknowledged_records(broker, queue, member) -> None:
+def test_the_diagnosis_does_not_blame_a_long_job(broker, queue, member) -> None:
+    results = run_admin(broker, lambda cluster: diagnose_group(cluster, queue, None, seconds=0.01))
+    assert not [each for each in results if each.good is False]
+    assert "--seconds 120" in "".join(map(str, results))
+
+
+def test_the_diagnosis_points_at_unacknowledged_records(broker, queue, member, monkeypatch) -> None:
+    monkeypatch.setattr(group_progress, "STALL_SECONDS", 0.005)
     results = run_admin(broker, lambda cluster: diagnose_group(cluster, queue, None, seconds=0.01))
     failed = [str(each) for each in results if each.good is False]
     assert len(failed) == 2, failed

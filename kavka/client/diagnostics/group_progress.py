@@ -107,15 +107,14 @@ def measure(
     stalled = [
         tp
         for tp in overdue
-        if last.positions[tp].member not in busy and _had_time_to_commit(first, last, tp)
+        if last.positions[tp].member not in busy and _had_time_to_commit(samples, tp)
     ]
-    if last.is_share and not moved:  # acknowledgements wait for no interval
-        stalled = sorted(lagging)
-    produced = _produce_rate(samples, known)
     is_idle = not last.lag.group.members and not moved
-    is_unattended = is_idle and (bool(stalled) or _looks_unused(last, produced))
+    # Without the times of commits, only the protocol type shows that there were members.
+    has_lost_members = bool(last.lag.group.protocol_type) and not last.committed_at
+    is_unattended = is_idle and (bool(stalled) or has_lost_members)
     return Progress(
-        produced,
+        _produce_rate(samples, known),
         paces,
         stalled,
         is_complete=lagging <= {tp for each in paces for tp in each.partitions},
@@ -199,20 +198,16 @@ def _is_overdue(
     return old_end - offset > (0 if is_at_open_transaction else MARKERS)
 
 
-def _had_time_to_commit(first: Sample, last: Sample, tp: TopicPartition) -> bool:
+def _had_time_to_commit(samples: Sequence[Sample], tp: TopicPartition) -> bool:
     """Return whether a running consumer would have advanced by now.
 
     The age of its records cannot show that, because producers may set old timestamps.
     """
+    first = samples[0]
+    last = samples[-1]
     silent_since = first.committed_at.get(tp, first.at)
-    has_repeated_commit = last.committed_at.get(tp, -math.inf) > max(silent_since, first.at)
+    # A sample's times are read after its offsets, so only the next one shows what was committed.
+    committed_at = samples[-2].committed_at.get(tp, -math.inf)
+    has_repeated_commit = committed_at > max(silent_since, first.at)
     is_silent = last.at - max(silent_since, last.rebalanced_at) >= STALL_SECONDS
-    return last.is_share or has_repeated_commit or is_silent
-
-
-def _looks_unused(sample: Sample, produce_rate: float) -> bool:
-    """Return whether nothing points to self-assigned consumers in a group without members."""
-    has_read_nothing = all(each.offset == 0 for each in sample.positions.values())
-    is_only_reset = has_read_nothing and not produce_rate
-    had_members = bool(sample.lag.group.protocol_type)
-    return is_only_reset or (had_members and not sample.committed_at)
+    return has_repeated_commit or is_silent

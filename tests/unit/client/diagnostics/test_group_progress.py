@@ -24,6 +24,7 @@ class Application:
     speed: float = 1
     stops_at: float = math.inf
     input_from: float = 0
+    input_until: float = math.inf
     rebalanced_at: float = -math.inf
     is_member: bool = True
     repeats_commits: bool = False
@@ -31,7 +32,7 @@ class Application:
     has_old_timestamps: bool = False
 
     def end(self, at: float) -> int:
-        return int(RATE * max(at - self.input_from, 0))
+        return int(RATE * max(min(at, self.input_until) - self.input_from, 0))
 
     def sample(self, at: float) -> Sample:
         tick = at // self.interval * self.interval
@@ -97,3 +98,16 @@ def test_progress_from_offset_0_counts() -> None:
     application = Application(input_from=NOW)
     [pace] = measure([application.sample(NOW), application.sample(NOW + 5)], {}, {}).paces
     assert (pace.consumed, pace.produced) == (pytest.approx(RATE, rel=0.1), RATE)
+
+
+def test_a_group_at_offset_0_is_judged_by_the_age_of_its_commit() -> None:
+    application = Application(speed=0, stops_at=NOW, input_until=10, is_member=False)
+    assert not application.failures(NOW + 10)
+    assert "Start the consumers" in application.failures(NOW + STALL_SECONDS)
+
+
+def test_a_commit_within_the_last_sample_is_no_repeated_commit() -> None:
+    application = Application(interval=50, has_old_timestamps=True)
+    samples = [application.sample(NOW - before) for before in (6, 3, 0.1)]
+    samples[-1].committed_at = {TP: NOW}
+    assert not measure(samples, {TP: -1}, {}).stalled
