@@ -36,15 +36,13 @@ def _failed_coordinators(broker: "Broker") -> Iterator[str]:
 
 def _failing_writes(broker: "Broker") -> Iterator[str]:
     """Name the failing leaders, except on a full or offline disk, which has its own alarm."""
-    if broker.capacity.rejection_reasons():
-        return
     now = broker.clock.monotonic()
     for each in broker.replicas:
         series = each.failed_writes
         if series is None or not series.is_lasting:
             continue
-        is_serving = each.is_leader and each.log.health.offline is None
-        if is_serving and series.is_ongoing(each.log.log_end_offset, now):
+        has_own_alarm = each.log.health.offline is not None or broker.capacity.is_full_for(each.log)
+        if each.is_leader and not has_own_alarm and series.is_ongoing(each.log.log_end_offset, now):
             yield f"{each.topic_partition}: {series.error}"
 
 

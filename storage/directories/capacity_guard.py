@@ -189,6 +189,10 @@ class CapacityGuard(Capacity):
             self.rejections += 1
             raise KafkaError(ErrorCode.POLICY_VIOLATION, full.rejection_message(self._rules))
 
+    def is_full_for(self, log: Log) -> bool:
+        """Return whether the volume or the budget of ``log`` rejects produced records."""
+        return self._rejecting_gauge(log) is not None
+
     def rejection_reasons(self) -> list[str]:
         """Return the reasons why the broker is rejecting produced records for lack of space.
 

@@ -29,7 +29,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime import cgroups
 from kavka.runtime.clock import SystemClock
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import DiskSpace, FileSystem
 from kavka.storage.log.segment import Segment
 from tests.support import monitoring_samples
 from tests.support.admin import produce_numbers, run_admin
@@ -51,6 +51,12 @@ class SkippingClock(SystemClock):
         return super().monotonic() + self.skipped
 
 
+def failing_writes(client: WireClient) -> str:
+    client.send(DescribeHealthRequest(), 0)
+    problems = client.receive(DescribeHealthResponse, 0).problems
+    return "".join(each.details[0] for each in problems if each.kind == "writes_failing")
+
+
 def test_writes_that_fail_for_two_minutes_are_reported_until_that_ends(monkeypatch) -> None:
     clock = SkippingClock()
     no_space = OSError(errno.ENOSPC, "No space left on device")
@@ -60,11 +66,6 @@ def test_writes_that_fail_for_two_minutes_are_reported_until_that_ends(monkeypat
         WireClient(int(broker.bootstrap.rpartition(":")[2])) as client,
     ):
 
-        def reported() -> str:
-            client.send(DescribeHealthRequest(), 0)
-            problems = client.receive(DescribeHealthResponse, 0).problems
-            return "".join(each.details[0] for each in problems if each.kind == "writes_failing")
-
         def fail(error: Exception, *pauses: int) -> str:
             with monkeypatch.context() as patch:
                 for name in ("append", "try_append_mapped"):
@@ -72,20 +73,45 @@ def test_writes_that_fail_for_two_minutes_are_reported_until_that_ends(monkeypat
                 for seconds in pauses:
                     clock.skipped += seconds
                     client.produce("t", BATCH)
-            return reported()
+            return failing_writes(client)
 
         client.create_topics("t")
         assert not fail(KafkaError(ErrorCode.INVALID_RECORD), 0, 60, 60, 60)
         assert not fail(no_space, 0, 600, 600, 60)
         assert "No space left" in fail(no_space, 60)
         client.produce("t", BATCH)
-        assert not reported()
+        assert not failing_writes(client)
         assert not fail(no_space, 10)
         assert fail(no_space, 60, 60).startswith("t-0: ")
         clock.skipped += 100
-        assert not reported()
+        assert not failing_writes(client)
         assert fail(no_space, 0, 60, 60)
         assert not fail(OSError(errno.EIO, "The directory goes offline"), 0)
+
+
+def test_a_full_disk_does_not_hide_the_failing_writes_of_another(monkeypatch, tmp_path) -> None:
+    class Disks(FileSystem):
+        def disk_space(self, path: str) -> DiskSpace:
+            return DiskSpace(total=1 << 40, free=1 << (30 if path.endswith("/full") else 40))
+
+    clock = SkippingClock()
+    settings = {
+        "log.dirs": f"{tmp_path}/empty,{tmp_path}/full",
+        "capacity.policy": "produce_reject",
+        "capacity.threshold.percent": "95",
+    }
+    with (
+        EmbeddedBroker(settings, world=World(clock, Disks())) as broker,
+        WireClient(int(broker.bootstrap.rpartition(":")[2])) as client,
+        monkeypatch.context() as patch,
+    ):
+        client.create_topics("t")
+        for name in ("append", "try_append_mapped"):
+            patch.setattr(Segment, name, MagicMock(side_effect=OSError(errno.ENOSPC, "No inode")))
+        for _ in range(3):
+            clock.skipped += 60
+            client.produce("t", BATCH)
+        assert failing_writes(client).startswith("t-0: ")
 
 
 def test_rules_can_count_denials_and_rejected_writes(tmp_path) -> None:
