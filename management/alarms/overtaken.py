@@ -70,15 +70,14 @@ class _Step(NamedTuple):
         may_be_aborted = has_transactions and start == self.later.leader.high_watermark
         return has_deleted and self.later.is_below_start and not may_be_aborted
 
-    def reads_without_commits(self, committing_groups: int) -> bool:
-        """Return whether the offset is long deleted, and a reader that commits nothing keeps up.
-
-        That reader could be another client, so the first deletion is never excused.
-        """
-        served = self.later.leader.bytes_out - self.earlier.leader.bytes_out
-        written = self.later.leader.bytes_in - self.earlier.leader.bytes_in
-        has_further_reader = served >= (committing_groups + _READER_SHARE) * written
-        return self.earlier.is_below_start and not self.has_risen and has_further_reader
+    def has_further_reader(self, committing_groups: int, *, if_quiet: bool) -> bool:
+        """Return whether the traffic shows a reader that keeps up and commits nothing."""
+        before = self.earlier.leader
+        now = self.later.leader
+        written = now.bytes_in - before.bytes_in
+        if written <= 0 or now.leader_id != before.leader_id:
+            return if_quiet
+        return now.bytes_out - before.bytes_out >= (committing_groups + _READER_SHARE) * written
 
 
 class OvertakenSearch:
@@ -90,6 +89,7 @@ class OvertakenSearch:
     def __init__(self, brokers: "AnyBroker") -> None:
         self._brokers = brokers
         self._searched: dict[_Key, _Position] = {}
+        self._silent_readers: set[_Key] = set()  # the groups that may read without committing
 
     async def find(self, before: Reading | None, now: Reading) -> list[str]:
         """Name the overtaken groups that are running. Raises KafkaError and BrokerUnavailable."""
@@ -104,17 +104,28 @@ class OvertakenSearch:
                 earlier = later._replace(leader=earlier_leaders[tp])
             if earlier is not None:
                 steps[group, tp] = _Step(earlier, later)
-        committing = Counter(tp for (_, tp), step in steps.items() if step.has_risen)
+        self._update_silent_readers(steps)
         passed: defaultdict[str, dict[TopicPartition, _Step]] = defaultdict(dict)
         for (group, tp), step in steps.items():
-            is_left_behind = step.is_passed(has_transactions) and not step.reads_without_commits(
-                committing[tp]
-            )
+            # The reader could be another client, so the first deletion is never excused.
+            is_excused = step.earlier.is_below_start and (group, tp) in self._silent_readers
+            is_left_behind = step.is_passed(has_transactions) and not is_excused
             if is_left_behind or step.has_missed:
                 passed[group][tp] = step
         found = await self._running(passed) if passed else []
         self._searched |= positions
         return found
+
+    def _update_silent_readers(self, steps: Mapping[_Key, _Step]) -> None:
+        committing = Counter(tp for (_, tp), step in steps.items() if step.has_risen)
+        self._silent_readers &= self._searched.keys()
+        for key, step in steps.items():
+            _, tp = key
+            is_read = step.has_further_reader(committing[tp], if_quiet=key in self._silent_readers)
+            if is_read and not step.has_risen:
+                self._silent_readers.add(key)
+            else:
+                self._silent_readers.discard(key)
 
     async def _running(self, passed: Mapping[str, Mapping[TopicPartition, _Step]]) -> list[str]:
         """Name the groups that use a passed partition."""

@@ -157,5 +157,14 @@ def test_a_group_that_reads_without_commits_is_named_only_once(alarms, readers, 
     assert alarms(*readings) == minutes
 
 
+@pytest.mark.parametrize(("served", "minutes"), [(0, [1, 2, 3]), (1000, [1])])
+def test_a_quiet_partition_is_judged_by_its_last_traffic(alarms, served, minutes) -> None:
+    readings = [reading(20, start) for start in (10, 30, 50, 70)]
+    for each in readings[1:]:
+        each.brokers[1].partitions[TP].bytes_in += 1000
+        each.brokers[1].partitions[TP].bytes_out += served
+    assert alarms(*readings) == minutes
+
+
 def test_a_stuck_share_group_is_named(alarms) -> None:
     assert alarms(*(reading(20, start, share_lags={"g": {}}) for start in (10, 50))) == [1]
