@@ -232,8 +232,9 @@ class AlarmMonitor:
             self._state.read(), self.channels.all(), self._stops.all()
         )
         errors = {channels[name].name: error for name, error in snapshot.failing(channels).items()}
-        if snapshot.heartbeat is not None and snapshot.heartbeat.repeated:
-            errors[tr("Heartbeat URL")] = snapshot.heartbeat.error or ""
+        last = snapshot.heartbeat  # which outlives a deleted URL by one evaluation
+        if last is not None and last.repeated and await self.heartbeats.get(heartbeat.KEY):
+            errors[tr("Heartbeat URL")] = last.error or ""
         await self.problems.search(before, reading, errors)
         facts = facts_of(reading)._replace(console_problems=self.problems.current())
         current, gaps = alarm_values(before, reading, values, facts)

@@ -344,6 +344,7 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
 _FORMER_FLAG_ENDING: Final = ", otherwise 0"
 _FORMER_TEXTS: Final = (
     "Records deleted before a group read them",
+    "Add consumers, or lengthen the topic's retention.",
     "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions.",
     "Delete topics or records, shorten retention, or add disk space.",
     "Expand the disk, reduce the retention of large topics, or reassign partitions to "

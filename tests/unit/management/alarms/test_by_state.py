@@ -334,3 +334,14 @@ def test_a_heartbeat_that_keeps_failing_is_reported(
     assert consoles.events("channel-failing") == events
     assert not events or "Heartbeat URL: 404" in consoles.sent[0][1].text
     assert not any("otherwise 0" in each.description for _, each in consoles.sent)
+
+
+def test_a_deleted_heartbeat_raises_no_alarm(consoles, monkeypatch) -> None:
+    consoles.channel()
+    monkeypatch.setattr(monitor, "ping", AsyncMock(side_effect=DeliveryError("404")))
+    for _ in range(3):
+        consoles.minute()
+    assert not consoles.sent
+    asyncio.run(consoles.first.heartbeats.remove(heartbeat.KEY))
+    consoles.minute()
+    assert not consoles.sent

@@ -96,3 +96,14 @@ def test_an_edited_cpu_rule_loses_the_advice_that_contradicted_it() -> None:
 def test_advice_about_space_covers_a_full_budget(name: str, former_advice: str) -> None:
     stored = msgspec.structs.replace(BUILT_IN_RULES[name], advice=former_advice)
     assert "capacity.budget.bytes" in with_built_in_texts(name, stored).advice
+
+
+def test_an_edited_rule_for_overtaken_groups_says_only_what_is_known() -> None:
+    rule = BUILT_IN_RULES["group-overtaken"]
+    stored = msgspec.structs.replace(
+        rule,
+        name="Records deleted before a group read them",
+        description="Records deleted before a group read them: 1 if so, otherwise 0",
+        advice="Add consumers, or lengthen the topic's retention.",
+    )
+    assert with_built_in_texts("group-overtaken", stored) == rule

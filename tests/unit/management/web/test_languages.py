@@ -36,6 +36,7 @@ ENGLISH_ONLY = {
     "# the console cannot resolve ",
     " has no steps",
     "Records deleted before a group read them",
+    "Add consumers, or lengthen the topic's retention.",
     "A load of 0 to 2 is normal. Add brokers or cores, or rebalance the partitions.",
     "Delete topics or records, shorten retention, or add disk space.",
     "Expand the disk, reduce the retention of large topics, or reassign partitions to "
