@@ -11,6 +11,7 @@ import signal
 import socket
 import sys
 import threading
+from asyncio.sslproto import SSLProtocol
 from contextlib import suppress
 
 from kavka.audit.files import CONSOLE_AUDIT_FILE, add_audit_file
@@ -42,6 +43,8 @@ def main() -> int:
     # Collect garbage less often. Listing thousands of topics allocates so many objects that, with
     # the default threshold, garbage collection takes much of the time to render a page.
     gc.set_threshold(50_000)
+    # By default, asyncio gives each TLS connection a read buffer of 256 KiB.
+    SSLProtocol.max_size = 16 * 1024
     try:
         asyncio.run(serve(params, startup.SHUTDOWN))
     except ConfigError as error:

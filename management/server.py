@@ -59,6 +59,8 @@ _RETRY_ACCEPT_SECONDS: Final = 0.5
 _SHUTDOWN_SECONDS_MAX: Final = 15.0  # graceful shutdown: wait for pending responses
 _STREAMS_SECONDS_MAX: Final = 3.0  # graceful shutdown: wait for streaming responses
 _NEXT_REQUEST_SECONDS: Final = 0.5
+_EVICT_IDLE_SECONDS: Final = 2.0  # a connection that was used since may have a request on its way
+_KEEP_ALIVE_SHARE: Final = 0.75  # of the connections; further clients take turns on the rest
 _POLL_SECONDS: Final = 0.05
 _V4_IN_V6: Final = "::ffff:"
 _CHUNK_BYTES: Final = 64 * 1024
@@ -112,6 +114,12 @@ class HttpConnection(H11Protocol):
         """
         return self.idle and self.idle_since > since and not self.transport.is_closing()
 
+    def is_unused(self, since: float) -> bool:
+        """Return whether the connection has been kept alive without traffic since that time."""
+        is_kept_alive = self.idle and self.cycle is not None
+        is_sending = self.transport.get_write_buffer_size() > 0
+        return is_kept_alive and not is_sending and self.idle_since <= since
+
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
         transport.set_write_buffer_limits(_CHUNK_BYTES)  # with TLS, the default is much higher
         super().connection_made(transport)
@@ -157,8 +165,12 @@ class Server:
         application: Any,
         tls: "LiveContext | None",
         sources: "SourceRules | None",
+        connections_max: int | None = None,
     ) -> None:
-        """Create the server. ``sources`` restricts client addresses; None allows all."""
+        """Create the server. ``sources`` restricts client addresses; None allows all.
+
+        ``connections_max`` defaults to the console's limit.
+        """
         config = Config(
             _in_chunks(application),
             lifespan="off",
@@ -177,6 +189,9 @@ class Server:
         self._connect = partial(HttpConnection, config, self._state)
         self._tls = tls
         self._sources = sources
+        self._connections_max = connections_max or CONSOLE_CONNECTIONS_MAX
+        if (files := platform.open_file_limit()) is not None:
+            self._connections_max = min(self._connections_max, files // 2)
         self.connections = 0
         """Number of open connections, including those still in the TLS handshake."""
         self._listening: Sequence[socket.socket] = ()
@@ -187,7 +202,6 @@ class Server:
     def start(self, listening: Sequence[socket.socket]) -> None:
         """Start accepting connections."""
         self._listening = listening
-        self._accept()
         self._sweep()
 
     def secure(self, tls: "LiveContext | None", sources: "SourceRules | None") -> None:
@@ -213,8 +227,7 @@ class Server:
         Streaming responses get a shorter timeout.
         """
         self._shutting_down = True
-        # Otherwise a polling client would reuse its connection just as this process exits.
-        self._state.default_headers.append((b"connection", b"close"))
+        self._update_keep_alive()
         self._pause()
         began = self._loop.time()
         while (waited := self._loop.time() - began) < _SHUTDOWN_SECONDS_MAX:
@@ -258,9 +271,19 @@ class Server:
             for each in self._listening:
                 self._loop.remove_reader(each.fileno())
 
+    def _update_keep_alive(self) -> None:
+        """Make responses end their connections while the server is crowded or shutting down.
+
+        A client that is told so reconnects. One whose connection just closes can lose a request.
+        """
+        is_crowded = self.connections > self._connections_max * _KEEP_ALIVE_SHARE
+        closes = is_crowded or self._shutting_down
+        self._state.default_headers[:] = [(b"connection", b"close")] if closes else []
+
     def _on_acceptable(self, listening: socket.socket) -> None:
-        if self.connections >= CONSOLE_CONNECTIONS_MAX and not self._evict_idle():
-            self._pause()
+        if self.connections >= self._connections_max:
+            self._pause()  # until a connection ends, or the next sweep
+            self._evict_idle()
             return
         try:
             sock, address = listening.accept()
@@ -277,6 +300,7 @@ class Server:
         sock.setblocking(False)
         platform.limit_unsent(sock, 2 * _CHUNK_BYTES)
         self.connections += 1
+        self._update_keep_alive()
         task = self._loop.create_task(self._serve(sock))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -307,6 +331,7 @@ class Server:
             sock.close()
         finally:
             self.connections -= 1
+            self._update_keep_alive()
             self._accept()
 
     # -- slow clients ---------------------------------------------------------------------------
@@ -314,16 +339,12 @@ class Server:
     def _http_connections(self) -> list[HttpConnection]:
         return [each for each in self._state.connections if isinstance(each, HttpConnection)]
 
-    def _evict_idle(self) -> bool:
-        """Close the longest-idle keep-alive connection, to make room for a new client.
-
-        Returns False if there is no idle keep-alive connection.
-        """
-        idle = [each for each in self._http_connections() if each.idle and each.cycle is not None]
-        if not idle:
-            return False
-        min(idle, key=lambda each: each.idle_since).transport.close()
-        return True
+    def _evict_idle(self) -> None:
+        """Close the longest-unused keep-alive connection, if any, to make room for a new client."""
+        since = self._loop.time() - _EVICT_IDLE_SECONDS
+        if unused := [each for each in self._http_connections() if each.is_unused(since)]:
+            # With TLS, close() would wait for a client that is not reading.
+            min(unused, key=lambda each: each.idle_since).transport.abort()
 
     def _sweep(self) -> None:
         self._loop.call_later(_SWEEP_SECONDS, self._sweep)
@@ -331,6 +352,7 @@ class Server:
         for each in self._http_connections():
             if each.is_slow(now):
                 each.transport.abort()
+        self._accept()
 
 
 async def serve(params: StartupParams, shutdown: "Future[None]") -> None:
@@ -362,8 +384,9 @@ async def serve(params: StartupParams, shutdown: "Future[None]") -> None:
     servers = []
     if params.registry_listening:
         from kavka.management.registry.hosted import attach
+        from kavka.management.registry.limits import MAX_CONNECTIONS
 
-        servers.append(Server(attach(app), tls, sources))
+        servers.append(Server(attach(app), tls, sources, MAX_CONNECTIONS))
         servers[-1].start(params.registry_listening)
     if early is not None:
         early.secure(tls, sources)  # the dynamic settings were unknown until now

@@ -19,6 +19,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network.listeners import ListenError, bind_addresses
+from kavka.config.limits import LISTEN_BACKLOG
 from kavka.config.listeners import MANAGEMENT, SCHEMA_REGISTRY_SETTING, Endpoint
 from kavka.config.option import ConfigError
 from kavka.config.options import base_name
@@ -38,7 +39,6 @@ log = get_logger("kavka.management")
 
 SETTING: Final = "management.listener"
 _SERVICES: Final = {SETTING: "console", SCHEMA_REGISTRY_SETTING: "schema registry"}
-_BACKLOG: Final = 64
 _PORT_MAX: Final = 65_535
 _TRY_AGAIN_SECONDS: Final = 2.0  # between attempts to bind a port that is in use
 _PORT_RELEASE_SECONDS: Final = 1.0  # for a killed broker's management process to release the port
@@ -421,7 +421,7 @@ def _bound(address: Endpoint, setting: str = SETTING) -> list[socket.socket]:
             if family == socket.AF_INET6:
                 sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, bool(address.host))
             sock.bind((host, port))
-            sock.listen(_BACKLOG)  # until then, another starting broker could take the port
+            sock.listen(LISTEN_BACKLOG)  # until then, another starting broker could take the port
             port = sock.getsockname()[1]
     except OSError as error:
         for sock in sockets:

@@ -36,11 +36,12 @@ def application(
     """
 
     slots = asyncio.Semaphore(limits.MAX_REQUESTS)
+    running = asyncio.Semaphore(limits.MAX_RUNNING_REQUESTS)
 
     async def serve(scope: "Scope", receive: "Receive", send: "Send") -> None:
         if slots.locked():
             raise Problem(429, "TOO_MANY_REQUESTS", "Too many requests", retry_after="1")
-        async with slots:
+        async with slots, running:
             await handle(scope, receive, send)
 
     async def handle(scope: "Scope", receive: "Receive", send: "Send") -> None:

@@ -27,8 +27,14 @@ MAX_CONTRACT_BYTES: Final = 64 * 1024
 MAX_BODY_BYTES: Final = 4 * _MIB
 """Maximum size of a request body. JSON escaping makes a body larger than the schema in it."""
 
-MAX_REQUESTS: Final = 128
-"""Maximum number of requests in progress, including those whose client has disconnected."""
+MAX_CONNECTIONS: Final = 2_048
+"""Maximum number of open connections. Further ones wait."""
+
+MAX_REQUESTS: Final = 2 * MAX_CONNECTIONS
+"""Maximum number of running and waiting requests, including those whose client has disconnected."""
+
+MAX_RUNNING_REQUESTS: Final = 64
+"""Maximum number of requests that run at once, each with its body in memory."""
 
 MAX_WRITE_BYTES: Final = k30012_append_schemas.MAX_WRITE_BYTES
 """Maximum total size of the Kafka records that one request writes."""

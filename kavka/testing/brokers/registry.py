@@ -13,6 +13,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.broker.controlled_time import ControlledClock
+from kavka.config.limits import LISTEN_BACKLOG
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
 from kavka.runtime.addresses import format_address, split_address
 
@@ -120,7 +121,9 @@ class FixtureRegistry:
 
         family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
         try:
-            listener = socket.create_server((self._host, self._port), family=family)
+            listener = socket.create_server(
+                (self._host, self._port), family=family, backlog=LISTEN_BACKLOG
+            )
         except OSError as error:
             raise StartupError(f"The schema registry cannot listen: {error.strerror}") from None
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -132,6 +135,7 @@ class FixtureRegistry:
 
         from kavka.management.registry.application import application
         from kavka.management.registry.calls import Caller
+        from kavka.management.registry.limits import MAX_CONNECTIONS
         from kavka.management.registry.service import Registry
         from kavka.management.registry.store import MemoryStore
         from kavka.management.server import Server
@@ -144,7 +148,7 @@ class FixtureRegistry:
         store = self._before_outage.store if self._before_outage else MemoryStore()
         stopping = asyncio.Event()
         registry = Registry(store, self._cluster_id)
-        server = Server(application(registry, admit, self._names), None, None)
+        server = Server(application(registry, admit, self._names), None, None, MAX_CONNECTIONS)
         server.start([listener])
         host = _LOOPBACK if self._host in ("", "0.0.0.0") else self._host
         address = format_address("::1" if host in ALL_INTERFACES else host, self._port)
