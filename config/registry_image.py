@@ -13,6 +13,9 @@ from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.config.option import ConfigError
 from kavka.config.options import Setting
 
+SERVICE_NAMES: Final = "@services"
+"""The entry of ``management.hosts`` with which the registry accepts containers' usual names."""
+
 _PREFIX: Final = "SCHEMA_REGISTRY_"
 _STORE_PREFIX: Final = "SCHEMA_REGISTRY_KAFKASTORE_"
 _LISTENERS: Final = "SCHEMA_REGISTRY_LISTENERS"
@@ -34,11 +37,12 @@ def read(environment: Mapping[str, str]) -> tuple[tuple[Setting, ...], tuple[str
         raise _needs_broker(_LISTENERS, "one http:// address")
     if environment.get(_AUTHENTICATION, "NONE").upper() not in ("NONE", ""):
         raise _needs_broker(_AUTHENTICATION, "NONE")
+    hosts = (SERVICE_NAMES, "schema-registry", environment.get(_HOST_NAME))
     values = {
         "listeners": "PLAINTEXT://127.0.0.1:0",
         "advertised.listeners": "PLAINTEXT://127.0.0.1:0",
         "management.listener": "",
-        "management.hosts": f"schema-registry,{environment.get(_HOST_NAME, '')}".rstrip(","),
+        "management.hosts": ",".join(filter(None, hosts)),
         "schema.registry.anonymous.access": "true",
     }
     settings = (

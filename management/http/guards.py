@@ -42,6 +42,7 @@ _SECURITY_HEADERS: Final = (
     (b"x-frame-options", b"DENY"),
 )
 _NO_STORE: Final = (b"cache-control", b"no-store")
+_SERVICE_DOMAINS: Final = (".internal", ".svc.cluster.local")
 
 
 def allowed_hosts(config: "BrokerConfig") -> frozenset[str]:
@@ -55,6 +56,12 @@ def allowed_hosts(config: "BrokerConfig") -> frozenset[str]:
     return frozenset(name.lower().rstrip(".") for name in names if name)
 
 
+def _is_service_name(name: str) -> bool:
+    """Return whether a name is one of a container network, which no website can register."""
+    is_single_label = bool(name) and "." not in name
+    return is_single_label or name.endswith(_SERVICE_DOMAINS)
+
+
 class SecurityMiddleware:
     """ASGI middleware that validates each request and adds security headers to its response."""
 
@@ -63,7 +70,10 @@ class SecurityMiddleware:
         application: "ASGIApp",
         names: Iterable[str],
         error_response: "Callable[[Problem], ASGIApp]" = problem_response,
+        *,
+        allows_services: bool = False,
     ) -> None:
+        self._allows_services = allows_services
         self._error_response = error_response
         self._application = application
         self._names = frozenset(names)
@@ -128,7 +138,8 @@ class SecurityMiddleware:
         try:
             ipaddress.ip_address(name.partition("%")[0])
         except ValueError:
-            return name.rstrip(".") in self._names
+            name = name.rstrip(".")
+            return name in self._names or (self._allows_services and _is_service_name(name))
         return True  # an IP address is not subject to DNS rebinding
 
 

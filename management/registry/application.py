@@ -2,7 +2,7 @@
 
 import asyncio
 from codecs import BOM_UTF8
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final
 
 import msgspec
@@ -11,6 +11,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from kavka.audit.files import audit_synced
+from kavka.config.registry_image import SERVICE_NAMES
 from kavka.management.http.guards import SAFE_METHODS, SecurityMiddleware
 from kavka.management.http.signature import refuse_dry_run
 from kavka.management.problems import Problem, problem_of
@@ -27,7 +28,7 @@ _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 
 
 def application(
-    registry: Registry, authenticate: Callable[[Request], Awaitable[Caller]], hosts: Iterable[str]
+    registry: Registry, authenticate: Callable[[Request], Awaitable[Caller]], hosts: Collection[str]
 ) -> "ASGIApp":
     """Build the registry's ASGI application.
 
@@ -64,7 +65,9 @@ def application(
             await audit_synced()
         await Response(content, status, media_type=_MEDIA_TYPE)(scope, receive, send)
 
-    return SecurityMiddleware(serve, hosts, _problem_response)
+    return SecurityMiddleware(
+        serve, hosts, _problem_response, allows_services=SERVICE_NAMES in hosts
+    )
 
 
 async def _read_body(request: Request) -> bytes:
