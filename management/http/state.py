@@ -46,11 +46,11 @@ class AppState:
         self.open = is_open(params.config)
         """Whether the broker gives every local user full access (see :func:`is_open`)."""
         self.credentials = CredentialChecker(self.brokers, params.cluster_id)
+        self.passwords = PasswordChecker(self.brokers.own, self.credentials)
         self.logins = LoginManager(
             self.brokers, params.config, self.credentials, params.startup_token
         )
         self.token_watch = TokenWatch(self.brokers, self.logins)
-        self.passwords = PasswordChecker(self.brokers.own)
         self.cookie = f"kavka-{params.cluster_id}"
         """The name of the session cookie.
 

@@ -1,6 +1,6 @@
 """Backoff after failed login attempts."""
 
-from kavka.management.http.passwords import LoginThrottle
+from kavka.management.http.passwords import LoginThrottle, WrongPasswords
 
 
 class Clock:
@@ -51,3 +51,14 @@ def test_the_number_of_tracked_clients_is_bounded() -> None:
     for number in range(12_000):
         attempts.record_failure("alice", f"address-{number}")
     assert len(attempts._failures) == 10_000
+
+
+def test_the_remembered_wrong_passwords_are_bounded() -> None:
+    wrong = WrongPasswords(Clock())
+    for number in range(51):
+        assert wrong.record_failure(bytes([number]), "192.0.2.1")
+    assert not wrong.record_failure(b"\1", "192.0.2.1")
+    assert wrong.record_failure(b"\0", "192.0.2.1")
+    for number in range(1_000):
+        wrong.record_failure(b"\0", f"address-{number}")
+    assert wrong.record_failure(b"\0", "192.0.2.1")

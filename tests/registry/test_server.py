@@ -97,6 +97,21 @@ def test_credentials_count_once_an_open_broker_has_a_user(tmp_path):
         assert registry.send("GET", "/", headers=basic("", "")).status == 200
 
 
+def test_a_repeated_wrong_password_delays_only_itself(tmp_path):
+    current, following = "Nests-in-9-eaves", "Nests-in-10-eaves"
+
+    def status(password):
+        return client(own).send("GET", "/", headers=basic("alice", password)).status
+
+    with running_broker(tmp_path / "data", {SETTING: f"127.0.0.1:{free_port()}"}) as own:
+        run_admin(own, lambda cluster: set_password(cluster, "alice", current))
+        wait_for("the password's backoff", lambda: status(following) == 429)
+        assert status(current) == 200
+        run_admin(own, lambda cluster: set_password(cluster, "alice", following))
+        assert status(following) == 200
+        assert 429 in (status(f"guess-{number}") for number in range(10))
+
+
 def test_a_token_acts_for_its_user(broker):
     console = RegistryClient(broker.console, {"Content-Type": "application/json"})
     login = {"name": "alice", "password": secured.secret("alice")}
