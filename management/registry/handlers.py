@@ -164,7 +164,20 @@ async def list_versions(call: Call, subject: str) -> Sequence[int]:
 
 
 async def get_version(call: Call, subject: str, version: str) -> JsonObject:
+    state = await call.state()
+    # "latest" finds nothing here: a reference says nothing about a subject's other versions.
+    found = state.find(state.resolve_alias(call.qualify(subject)), version_number(version))
+    is_shown = found is not None and (call.flag("deleted") or not found.deleted)
+    if found is not None and is_shown and await _may_read(call, state, found):
+        return await _formatted(call, found)
     return await _formatted(call, await _version(call, subject, version))
+
+
+async def _may_read(call: Call, state: State, version: Version) -> bool:
+    """Return whether the caller may read a version's subject, or a schema that references it."""
+    if await call.visible([version], _subject_of):
+        return True
+    return bool(await call.visible(list(state.dependent_subjects(version)), str))
 
 
 async def get_version_text(call: Call, subject: str, version: str) -> bytes:
@@ -278,7 +291,8 @@ async def _version(call: Call, subject: str, version: str) -> Version:
 async def _schema_request(call: Call, subject: str) -> SchemaRequest:
     """Parse the request body, and check that the caller may read the subjects that it references.
 
-    Without this check, an error message could reveal the content of the referenced schemas.
+    Without this check, an error message could reveal the content of the referenced schemas, and
+    registering a reference would make any schema readable.
     """
     request = call.body(SchemaRequest)
     call.refuse_fields(Code.INVALID_SCHEMA, _TAG_FIELDS.__contains__)

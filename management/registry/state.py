@@ -234,6 +234,16 @@ class State:
     def referrers(self, version: Version) -> list[Version]:
         return self._resolve(self._referrers.get(version.key))
 
+    def dependent_subjects(self, version: Version) -> set[str]:
+        """Return the subjects with a version that references ``version``, even indirectly."""
+        found: set[_VersionKey] = set()
+        pending = [version.key]
+        while pending:
+            referrers = set(self._referrers.get(pending.pop())) - found
+            found |= referrers
+            pending += referrers
+        return {subject for subject, _ in found}
+
     def highest_id(self, context: str) -> int:
         """Return the highest id that a context has ever had, or 0."""
         return max(self.highest_ids.get(context, 0), self._used_elsewhere(context))

@@ -17,6 +17,9 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.serialization import SerializationContext
 
 from kavka.cli.commands.serve import serve
 from kavka.client.admin.schema_registry import registry_urls
@@ -29,6 +32,7 @@ from tests.console.brokers import consoles
 from tests.support import secured
 from tests.support.admin import run_admin
 from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.protoc import message_class, new_pool, run_protoc
 from tests.support.registry_client import RegistryClient, avro, basic, versions
 from tests.support.tls_broker import tls_broker
 
@@ -60,6 +64,9 @@ def broker(tmp_path_factory):
                 ("alice", AclOperation.WRITE, "orders"),
                 ("bob", AclOperation.READ, "orders"),
                 ("alice", AclOperation.ALTER_CONFIGS, "returns"),
+                ("alice", AclOperation.WRITE, "invoices"),
+                ("alice", AclOperation.WRITE, "common.money.proto"),
+                ("bob", AclOperation.READ, "invoices"),
             )
         ]
         for future in admin.create_acls(acls).values():
@@ -149,6 +156,55 @@ def test_subjects_follow_the_acls_of_their_topics(broker):
         "DeleteSubject denied resource=Subject:orders-value error=TOPIC_AUTHORIZATION_FAILED",
     ):
         wait_for(line, lambda line=line: line in broker.log())
+
+
+def test_a_reader_gets_the_versions_that_its_schema_references(broker):
+    admin, alice, bob = (client(broker, each) for each in (secured.ADMIN, "alice", "bob"))
+
+    def proto(message, *imports):
+        lines = "".join(f'import "{each}"; ' for each in imports)
+        return {
+            "schemaType": "PROTOBUF",
+            "schema": f'syntax = "proto3"; {lines}message {message}',
+            "references": [{"name": each, "subject": each, "version": 1} for each in imports],
+        }
+
+    unit, money = "common/unit.proto", "common/money.proto"
+    admin.register(f":.shop:{unit}", **proto("Unit {}"))
+    admin.register(f":.shop:{unit}", **proto("Unit { string name = 1; }"))
+    admin.register(f":.shop:{money}", **proto("Money { Unit unit = 1; }", unit))
+    units, order = versions(f":.shop:{unit}"), proto("Order { Money total = 1; }", money)
+    assert bob.code("GET", f"{units}/1") == 40301
+    admin.register(":.shop:orders-value", **order)
+    assert "Money" in bob.get(versions(f":.shop:{money}") + "/1")["schema"]
+    assert "Unit" in bob.get(f"{units}/1")["schema"]
+    for rest in ("", "/2", "/3", "/latest", "/1/referencedby"):
+        assert bob.code("GET", units + rest) == 40301
+    assert alice.code("POST", versions(":.shop:orders-key"), order) == 40301
+
+
+def test_the_guides_recipes_for_writers_with_imports(broker, tmp_path):
+    sources = {
+        "common/money.proto": 'syntax = "proto3"; message Money { int64 cents = 1; }',
+        "invoice.proto": 'syntax = "proto3"; import "common/money.proto"; '
+        "message Invoice { Money total = 1; }",
+    }
+    kind = message_class(new_pool(run_protoc(tmp_path, sources).values()), "Invoice")
+    invoice = kind(total={"cents": 5})
+
+    def registry(user):
+        login = f"{user}:{secured.secret(user)}"
+        return SchemaRegistryClient({"url": client(broker).url, "basic.auth.user.info": login})
+
+    dotted = {"reference.subject.name.strategy": lambda _, file: file.name.replace("/", ".")}
+    for user, part, config in (
+        (secured.ADMIN, "value", {}),
+        ("alice", "value", {"auto.register.schemas": False, "use.latest.version": True}),
+        ("alice", "key", dotted),
+    ):
+        context = SerializationContext("invoices", part)
+        data = ProtobufSerializer(kind, registry(user), config)(invoice, context)
+        assert ProtobufDeserializer(kind, {}, registry("bob"))(data, context) == invoice
 
 
 def test_entering_import_mode_purges_only_with_the_permission_to_delete(broker):
