@@ -70,6 +70,13 @@ class ConnectionOptions(NamedTuple):
         }
         return self.selected and self.selected.unless(overrides)
 
+    @property
+    def source(self) -> str | None:
+        """The name of the context or the client file that applies."""
+        if self.context:
+            return self.context.name
+        return self.file or os.environ.get(COMMAND_CONFIG_ENV)
+
     def arguments(self) -> list[str]:
         """Return the options with which another command reaches the same cluster."""
         if self.context:
@@ -83,21 +90,30 @@ class ConnectionOptions(NamedTuple):
 
     def settings(self) -> "ClientSettings":
         """Return the client settings for these options. Raises ConfigError if they are invalid."""
+        from kavka.client.client_file import UNRESOLVED_ADDRESS
         from kavka.client.librdkafka_settings import as_java
         from kavka.client.settings import parse_settings
 
         if self.context:
             warn_of_overridden_brokers(self.context)
-            return self.context.settings(self.properties)
+            settings = self.context.settings(self.properties)
+            self._warn_of_file(settings)  # also for commands that connect by themselves
+            return settings
         if self.selected:  # without these options, pasted advice would act on the context
             self.selected.advised_options = self.arguments()
         values = as_java(self._values_without_context(), warn_once)
-        return parse_settings(values, self.servers or self._default_servers(values))
+        servers = self.servers or self._default_servers(values)
+        if UNRESOLVED_ADDRESS in values and not (servers or values["bootstrap.servers"]):
+            raise ConfigError(
+                "bootstrap.servers",
+                f"Cannot resolve bootstrap.servers in {self.source}. Add --bootstrap-server",
+            )
+        return parse_settings(values, servers)
 
     def _values_without_context(self) -> dict[str, str]:
         from kavka.client.client_file import read_client_file
 
-        file = self.file or os.environ.get(COMMAND_CONFIG_ENV)
+        file = self.source
         values = (read_client_file(file, warn_once) if file else {}) | self.properties
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
         # The image's login is no business of a file that names its mechanism only for librdkafka.
@@ -146,8 +162,20 @@ class ConnectionOptions(NamedTuple):
         if self.context and name not in self.properties:
             self.context.warn_of_identity(name)
 
-    async def warn_of_variables(self, settings: "ClientSettings") -> None:
-        """Name the brokers in ``settings`` if a variable suggests another cluster."""
+    def _warn_of_file(self, settings: "ClientSettings") -> None:
+        from kavka.client.client_file import OTHER_ADDRESSES
+
+        if not self.source or self.servers or self.properties.get("bootstrap.servers"):
+            return
+        target = ",".join(format_address(*each) for each in settings.servers)
+        if not self.names_brokers(settings):
+            warn_once(f"{self.source} has no bootstrap.servers, so this command acts on {target}")
+        elif OTHER_ADDRESSES in settings.values:
+            warn_once(f"this command acts on {target}, although {self.source} names other brokers")
+
+    async def warn_of_target(self, settings: "ClientSettings") -> None:
+        """Name the brokers in ``settings`` if a file or a variable suggests another cluster."""
+        self._warn_of_file(settings)
         if self.servers or self.context or is_script():
             return
         if _overrides_variable(settings):
@@ -177,7 +205,7 @@ class ConnectionOptions(NamedTuple):
 
         async def run() -> T:
             if uses_brokers:
-                await self.warn_of_variables(settings)
+                await self.warn_of_target(settings)
             async with open_cluster(settings, timeout=timeout or DEFAULT_TIMEOUT) as cluster:
                 return await work(cluster)
 

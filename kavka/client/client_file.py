@@ -10,11 +10,17 @@ from pathlib import Path
 from typing import Final
 
 from kavka.client.settings import parse_file, read_file_text
+from kavka.config import properties
 from kavka.runtime.addresses import with_default_port
 
 BROKER_LIST: Final = "metadata.broker.list"
 """librdkafka's other name for ``bootstrap.servers``."""
+OTHER_ADDRESSES: Final = "bootstrap.servers.has.others"
+"""The private property that is set if a file also names brokers that are not used."""
+UNRESOLVED_ADDRESS: Final = "bootstrap.servers.is.unresolved"
+"""The private property that is set if a config provider has left the brokers without a host."""
 
+_ADDRESS_NAME: Final = re.compile(r"(?i)(bootstrap.?servers|broker.list)$")
 _LIBRDKAFKA_FILES: Final = ("ssl.ca.location", "ssl.certificate.location", "ssl.key.location")
 _FILES: Final = ("ssl.truststore.location", "ssl.keystore.location", *_LIBRDKAFKA_FILES)
 _CONNECTION_SETTINGS: Final = (
@@ -39,10 +45,15 @@ def read_client_file(
     The file may have been copied from another host, along with its stores. A store is therefore
     looked for beside the file: first if ``prefers_own_directory``, and otherwise last.
     """
-    values = parse_file(path, _in_javas_syntax(read_file_text(path)))
-    values = {name: value.strip() for name, value in values.items()}
+    text = _in_javas_syntax(read_file_text(path))
+    values = {name: value.strip() for name, value in parse_file(path, text).items()}
+    if _has_other_addresses(text, servers_in(values)):
+        values[OTHER_ADDRESSES] = "true"
     if values.get(_PROVIDERS):
+        is_reference = "${" in values.get("bootstrap.servers", "")
         values |= _resolved_references(path, values, warn)
+        if is_reference and _lacks_host(values["bootstrap.servers"]):
+            values |= {"bootstrap.servers": "", UNRESOLVED_ADDRESS: "true"}
     for name, value in values.items():
         if name.endswith(_FILES) and value:
             values[name] = _locate(value, Path(path).parent, prefers_own_directory)
@@ -54,6 +65,21 @@ def read_client_file(
 def servers_in(values: Mapping[str, str]) -> str:
     """Return the brokers that client properties name in either dialect, or an empty text."""
     return values.get("bootstrap.servers") or values.get(BROKER_LIST, "")
+
+
+def _addresses(servers: str) -> set[str]:
+    return set(with_default_port(servers).split(",")) - {""}
+
+
+def _has_other_addresses(text: str, used: str) -> bool:
+    """Return whether another section, or a framework's property, names other brokers."""
+    named = (each.value for each in properties.parse(text) if _ADDRESS_NAME.search(each.name))
+    return any(_addresses(each) - _addresses(used) for each in named)
+
+
+def _lacks_host(servers: str) -> bool:
+    addresses = _addresses(servers)
+    return not addresses or any(each.startswith(":") for each in addresses)
 
 
 def _in_javas_syntax(text: str) -> str:

@@ -104,7 +104,7 @@ def doctor(
             )
         return 1 if any(result.good is False for result in results) else 0
     settings = connection.settings()
-    asyncio.run(connection.warn_of_variables(settings))
+    asyncio.run(connection.warn_of_target(settings))
     findings = asyncio.run(_check_connectivity(settings, as_json))
     if as_json:
         print_json(findings)

@@ -95,7 +95,7 @@ async def _discovered(
     from kavka.protocol.errors import KafkaError
     from kavka.wire_client import BrokerUnavailable
 
-    await connection.warn_of_variables(settings)
+    await connection.warn_of_target(settings)
     values = _with_broker_tls(values)
     try:
         async with open_cluster(settings) as cluster:

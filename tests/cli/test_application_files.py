@@ -1,0 +1,41 @@
+"""An application's client file has no effect that the command does not mention."""
+
+import pytest
+
+from tests.support.cli import kavka, run
+
+
+@pytest.fixture
+def file(broker, tmp_path, monkeypatch):
+    """The path for a client file. The broker is at the default address."""
+    monkeypatch.setattr("kavka.client.settings.DEFAULT_SERVERS", broker.bootstrap)
+    return tmp_path / "application.properties"
+
+
+@pytest.mark.parametrize(
+    ("option", "text", "warns"),
+    [
+        ("--command-config", "spring.kafka.bootstrap-servers={other}", True),
+        ("--command-config", "security.protocol=PLAINTEXT", True),
+        ("--command-config", "bootstrap.servers={own}\nproducer.bootstrap.servers={other}", True),
+        ("--context", "[a]\nbootstrap.servers={other}\n[b]\nbootstrap.servers={own}", True),
+        ("--command-config", "bootstrap.servers={own}\nmetadata.broker.list={own}", False),
+    ],
+)
+def test_an_uncertain_target_is_named(broker, closed_address, file, option, text, warns):
+    file.write_text(text.format(own=broker.bootstrap, other=closed_address))
+    done = run("topics", "list", option, str(file))
+    assert (done.returncode, broker.bootstrap in done.stderr) == (0, warns)
+    assert kavka(broker, "topics list", "--command-config", str(file)).stderr == ""
+
+
+@pytest.mark.parametrize("address", ["${vault:brokers}", "${vault:host}:PORT"])
+def test_an_unresolved_address_needs_a_replacement(broker, file, monkeypatch, address):
+    address = address.replace("PORT", str(broker.port))
+    file.write_text(f"config.providers=vault\nbootstrap.servers={address}")
+    line = ("topics", "list", "--command-config", str(file))
+    done = run(*line)
+    assert (done.returncode, "Cannot resolve bootstrap.servers" in done.stderr) == (1, True)
+    assert run(*line, "-b", broker.bootstrap).returncode == 0
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
+    assert run(*line).returncode == 0
