@@ -39,3 +39,21 @@ def test_an_unresolved_address_needs_a_replacement(broker, file, monkeypatch, ad
     assert run(*line, "-b", broker.bootstrap).returncode == 0
     monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
     assert run(*line).returncode == 0
+
+
+def test_a_group_from_the_file_is_named(broker, topic, file):
+    kavka(broker, "produce", "--topic", topic, "--value", "a")
+    file.write_text(f"bootstrap.servers={broker.bootstrap}\ngroup.id=billing")
+    line = ("consume", topic, "-n", "0", "--command-config", str(file))
+    assert "the group billing" in run(*line).stderr
+    assert "Warning" not in run(*line, "--group", "mine").stderr
+
+
+def test_an_option_beats_a_contexts_start_position(broker, topic, file):
+    kavka(broker, "produce", "--topic", topic, "--value", "a")
+    file.write_text(f"bootstrap.servers={broker.bootstrap}\nauto.offset.reset=latest")
+    line = ("consume", topic, "--context", str(file))
+    assert run(*line, "--from-beginning", "-n", "1").stdout == "a\n"
+    assert run(*line, "--share", "-n", "0").returncode == 0
+    explicit = ("--command-property", "auto.offset.reset=latest")
+    assert run(*line, "--from-beginning", *explicit).returncode == 2

@@ -8,6 +8,7 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options
+from kavka.cli.output import warn_once
 from kavka.cli.records.record_format import (
     SCHEMA_FORMATTERS,
     Formatter,
@@ -230,7 +231,7 @@ def consume(
         connection = with_defaults(
             connection, {"client.id": name, "allow.auto.create.topics": "true"}
         )
-    settings = connection.settings().values
+    settings = _client_properties(connection, selection, sharing)
     connection.warn_of_identity("group.instance.id" if selection.group else "group.id")
     if sharing.share:
         _reject_group_configs(
@@ -238,6 +239,14 @@ def consume(
             selection.isolation_level is not None or "isolation.level" in settings,
         )
     options = _options(selection, settings, timeout_ms, output.as_json)
+    is_group_chosen = selection.group or "group.id" in connection.properties
+    if options.group and not is_group_chosen:
+        commits = sharing.share or options.properties.auto_commit
+        effect = "joins it and moves its offsets" if commits else "joins it"
+        warn_once(
+            f"{connection.source} names the group {options.group}, so this command {effect}. To "
+            "leave the group alone, pass the file to --context"
+        )
     printer = RecordPrinter(
         _formatter(output, properties, connection),
         None if max_messages == -1 else max_messages,
@@ -256,6 +265,20 @@ def consume(
     if printer.error is not None:
         raise printer.error
     return 0
+
+
+def _client_properties(
+    connection: ConnectionOptions, selection: _Selection, sharing: _Sharing
+) -> dict[str, str]:
+    """Return the client's properties, without a context's start position if an option sets one."""
+    name = "auto.offset.reset"
+    values = dict(connection.settings().values)
+    is_from_context = connection.context and name in values and name not in connection.properties
+    if is_from_context and (selection.from_beginning or sharing.share):
+        del values[name]
+        if sharing.share:
+            warn_once(f"ignoring {name} of {connection.source}: a share group has share.{name}")
+    return values
 
 
 def _check_selection(selection: _Selection, sharing: _Sharing) -> None:
