@@ -37,6 +37,29 @@ _UNSUPPORTED: Final = (
 _VERIFICATION: Final = "enable.ssl.certificate.verification"
 _PRIVATE_CAS_MAX: Final = 20  # a bundle of public CAs, such as certifi's, has over a hundred
 _FALSE: Final = ("false", "f", "0")
+# The starts of common settings that Java's client lacks.
+_OWN_SETTINGS: Final = (
+    BROKER_LIST,
+    _VERIFICATION,
+    "api.version.",
+    "batch.num.messages",
+    "broker.address.",
+    "compression.codec",
+    "enable.auto.offset.store",
+    "enable.partition.eof",
+    "message.send.max.retries",
+    "message.timeout.ms",
+    "queue.buffering.",
+    "request.required.acks",
+    "sasl.mechanisms",
+    "sasl.username",
+    "socket.keepalive.enable",
+    "ssl.ca.",
+    "ssl.certificate.",
+    "statistics.interval.ms",
+    "topic.metadata.",
+)
+_KEY_HASHES: Final = {"consistent": "crc32", "murmur2": "murmur2", "fnv1a": "fnv1a"}
 
 _Warn = Callable[[str], None]
 
@@ -54,6 +77,13 @@ def as_java(values: Mapping[str, str], warn: _Warn) -> dict[str, str]:
     for prefix in ("", _REGISTRY):
         added |= _tls(values, prefix, is_only_librdkafkas, warn)
     return {**values, **added}
+
+
+def librdkafka_key_hash(values: Mapping[str, str]) -> str | None:
+    """Return the hash by which librdkafka places keys, if the properties are recognizably its."""
+    if partitioner := values.get("partitioner"):
+        return _KEY_HASHES.get(partitioner.removesuffix("_random"))
+    return "crc32" if any(name.startswith(_OWN_SETTINGS) for name in values) else None
 
 
 def _skips_name_check_with_own_ca(values: Mapping[str, str]) -> bool:

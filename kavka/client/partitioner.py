@@ -1,8 +1,9 @@
 """Default partitioner, compatible with the Java client's for records with a key."""
 
 import random
+import zlib
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from struct import unpack_from
 from typing import Final
 
@@ -11,6 +12,8 @@ STICKY_BYTES: Final = 128 << 10
 
 _SEED: Final = 0x9747B28C
 _M: Final = 0x5BD1E995
+_FNV_BASIS: Final = 0x811C9DC5
+_FNV_PRIME: Final = 0x01000193
 _MASK: Final = 0xFFFFFFFF
 
 
@@ -30,10 +33,26 @@ def murmur2(data: bytes) -> int:
     return value ^ value >> 15
 
 
+def _fnv1a(data: bytes) -> int:
+    """Return the magnitude of the signed 32-bit FNV-1a hash, as librdkafka does."""
+    value = _FNV_BASIS
+    for byte in data:
+        value = (value ^ byte) * _FNV_PRIME & _MASK
+    return min(value, -value & _MASK)
+
+
+_KEY_HASHES: Final[dict[str, Callable[[bytes], int]]] = {
+    "murmur2": lambda key: murmur2(key) & 0x7FFFFFFF,
+    "crc32": zlib.crc32,
+    "fnv1a": _fnv1a,
+}
+
+
 class Partitioner:
     """Partitioner for one topic. Records without a key stick to one partition per batch."""
 
-    def __init__(self, partitions: Sequence[int]) -> None:
+    def __init__(self, partitions: Sequence[int], key_hash: str = "murmur2") -> None:
+        self._hash = _KEY_HASHES[key_hash]
         self.partitions = self._available = sorted(partitions)
         self._without_key = random.choice(partitions)
         self._turn = -1
@@ -57,7 +76,7 @@ class Partitioner:
         """Return the partition for a record with this key."""
         if key is None:
             return self._without_key
-        return self.partitions[(murmur2(key) & 0x7FFFFFFF) % len(self.partitions)]
+        return self.partitions[self._hash(key) % len(self.partitions)]
 
     def next_batch(self) -> None:
         """Start a new batch in the next available partition. Random choices would skip some."""

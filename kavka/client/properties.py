@@ -83,6 +83,7 @@ class ProducerProperties(NamedTuple):
     max_block: float
     delivery_timeout: float
     metadata_max_age: float
+    key_hash: str = "murmur2"
 
 
 def offset_reset(text: str) -> str:

@@ -226,7 +226,7 @@ class TopicWriter:
         self._adopt([each.index for each in partitions], available)
 
     def _adopt(self, partitions: Sequence[int], available: Sequence[int]) -> None:
-        self._partitioner = self._partitioner or Partitioner(partitions)
+        self._partitioner = self._partitioner or Partitioner(partitions, self._properties.key_hash)
         self._partitioner.update(partitions, available)
         self._refresh_at = self._now() + min(self._properties.metadata_max_age, _METADATA_SECONDS)
 

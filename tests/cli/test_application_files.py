@@ -1,6 +1,9 @@
 """An application's client file has no effect that the command does not mention."""
 
+import json
+
 import pytest
+from confluent_kafka import Producer
 
 from tests.support.cli import kavka, run
 
@@ -57,3 +60,34 @@ def test_an_option_beats_a_contexts_start_position(broker, topic, file):
     assert run(*line, "--share", "-n", "0").returncode == 0
     explicit = ("--command-property", "auto.offset.reset=latest")
     assert run(*line, "--from-beginning", *explicit).returncode == 2
+
+
+@pytest.mark.parametrize(
+    ("partitioner", "key_hash"),
+    [(None, "crc32"), ("consistent", "crc32"), ("fnv1a_random", "fnv1a"), ("murmur2", "murmur2")],
+)
+def test_keys_can_go_where_librdkafka_puts_them(broker, file, partitioner, key_hash):
+    topic = f"placed-by-{partitioner}"
+    kavka(broker, "topics --create", "--topic", topic, "--partitions", "7")
+    settings = {"metadata.broker.list": broker.bootstrap}
+    if partitioner:
+        settings["partitioner"] = partitioner
+    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    keys = [f"user-{number}" for number in range(30)]
+    places = {}
+
+    def note(_, record):
+        places[record.key().decode()] = record.partition()
+
+    producer = Producer(settings)
+    for key in keys:
+        producer.produce(topic, "old", key, on_delivery=note)
+    assert producer.flush(60) == 0
+
+    line = ["produce", topic, "--context", str(file), "--json"]
+    assert run(*line, "--value", "no key").stderr == ""
+    line += ["--property", "parse.key=true", *(f"--value={key}\tnew" for key in keys)]
+    assert (f"--partitioner {key_hash}" in run(*line).stderr) == (key_hash != "murmur2")
+    done = run(*line, "--partitioner", key_hash)
+    found = [json.loads(each)["partition"] for each in done.stdout.splitlines()]
+    assert (found, done.stderr) == ([places[key] for key in keys], "")

@@ -17,7 +17,7 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, OwnOption, grouped_options, reject_options
-from kavka.cli.output import ProgressLine, json_line, sanitize
+from kavka.cli.output import ProgressLine, json_line, sanitize, warn_once
 from kavka.cli.records.record_format import LineReader
 from kavka.cli.records.record_input import LineSplitter
 from kavka.cli.records.record_options import (
@@ -81,6 +81,7 @@ class _Input(NamedTuple):
     key: str | None
     headers: tuple[str, ...]
     partition: int | None
+    partitioner: str | None
     parallel: bool
     values: tuple[str, ...]
     line_reader: str
@@ -102,7 +103,9 @@ class _Delivery(NamedTuple):
     metadata_max_age_ms: int | None
     retries: int | None
 
-    def properties(self, connection: ConnectionOptions, topic: str) -> "ProducerProperties":
+    def properties(
+        self, connection: ConnectionOptions, topic: str, partitioner: str | None
+    ) -> "ProducerProperties":
         """Return the producer's configuration. Raises ClickException and ConfigError."""
         from kavka.client.producer import partitions_to_write
         from kavka.client.properties import producer_properties
@@ -116,6 +119,9 @@ class _Delivery(NamedTuple):
             raise click.UsageError(
                 f"Unsupported compression.type={codec}. Choose from: {', '.join(_CODECS)}"
             )
+        if partitioner:
+            values.pop("partitioner.class", None)
+            values.pop("partitioner.ignore.keys", None)
         if is_script():
             return producer_properties(values)
         essential = []
@@ -127,6 +133,18 @@ class _Delivery(NamedTuple):
         if properties.idempotent or values.get("retries"):
             return properties
         return properties._replace(retries=0)  # a retry could write a record twice
+
+
+def _warn_of_other_placement(connection: ConnectionOptions) -> None:
+    """Warn if the application that owns the client properties puts keys into other partitions."""
+    from kavka.client.librdkafka_settings import librdkafka_key_hash
+
+    key_hash = librdkafka_key_hash(connection.settings().values)
+    if key_hash not in (None, "murmur2") and not is_script():
+        warn_once(
+            "the client properties are librdkafka's, but keys go to the partitions that Java's "
+            f"client chooses. To match librdkafka, add --partitioner {key_hash}"
+        )
 
 
 @click.command()
@@ -141,6 +159,13 @@ class _Delivery(NamedTuple):
     help="A header of every message. Can be repeated.",
 )
 @click.option("--partition", cls=OwnOption, type=int, help="The partition of every message.")
+@click.option(
+    "--partitioner",
+    cls=OwnOption,
+    type=click.Choice(("murmur2", "crc32", "fnv1a")),
+    help="The hash that chooses a key's partition. Defaults to murmur2, as in Java's client. "
+    "librdkafka's default is crc32.",
+)
 @click.option(
     "--value",
     "values",
@@ -258,6 +283,8 @@ def produce(
         raise click.UsageError("Option --key can't be used with parse.key=true")
     if source.parallel:
         reject_options("parallel", {"partition": source.partition, "sync": sync})
+    if source.partitioner:
+        reject_options("partitioner", {"partition": source.partition})
     headers = tuple(map(_header, source.headers))
     if source.values:
         reject_options("value", {"input-encoding": source.input_encoding})
@@ -280,7 +307,12 @@ def produce(
     if is_script():
         connection = with_defaults(connection, {"client.id": "console-producer"})
     connection.warn_of_identity("transactional.id")
-    properties = delivery.properties(connection, topic)
+    properties = delivery.properties(connection, topic, source.partitioner)
+    has_keys = reader.has_keys or source.key is not None
+    if source.partitioner:
+        properties = properties._replace(key_hash=source.partitioner)
+    elif has_keys and source.partition is None:
+        _warn_of_other_placement(connection)
     producer = _ConsoleProducer(topic, reader, properties, sync, as_json, source)
     splitter = LineSplitter(source.input_encoding)
 
