@@ -1,5 +1,6 @@
 """``/certificates``: the brokers' TLS certificates, their replacement, and client trust stores."""
 
+import asyncio
 import io
 import os
 import zipfile
@@ -26,10 +27,15 @@ from kavka.management.api.tasks import TaskInfo
 from kavka.management.http import auditing
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get, put
+from kavka.management.instances import client_settings
+from kavka.management.instances.views import own_folder
 from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import tr
+
+log = get_logger("kavka.management")
 
 _CONFLICT = 409
 
@@ -97,6 +103,8 @@ async def replace(
     """
     await require_role(call, "admin")
     plan = await stage_upload(call, files, dry_run=dry_run)
+    if not dry_run:
+        plan.warnings += await update_client_files(call, plan.authorities)
     task = None if dry_run else await start_installation(call, plan.steps)
     return CertificateReplacement(plan.certificates, plan.warnings, task)
 
@@ -135,6 +143,24 @@ async def stage_upload(
 def _audit_upload(result: ErrorCode) -> None:
     """Write an audit log entry for a key upload, whether or not the key is installed later."""
     auditing.log("StageCertificates", "Cluster:kafka-cluster", result)
+
+
+async def update_client_files(call: Call, authorities: list[bytes]) -> list[str]:
+    """Make an instance's own client files trust new CAs too. Return a warning for each failure.
+
+    Call this before the installation, so that the files work wherever it is interrupted.
+    """
+    await require_role(call, "admin")
+    folder = own_folder()
+    if folder is None:
+        return []
+    failures = await asyncio.to_thread(client_settings.trust, folder.path, authorities)
+    for path, reason in failures.items():
+        log.warning("Failed to add the new CA to a trust store: %s path=%s", reason, path)
+    return [
+        tr("Cannot add the new CA to %(path)s: %(reason)s", path=path, reason=reason)
+        for path, reason in failures.items()
+    ]
 
 
 async def start_installation(call: Call, steps: list[Changes]) -> TaskInfo:

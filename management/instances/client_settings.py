@@ -62,16 +62,33 @@ def write_public(folder: Path, instance: Instance, authorities: list[bytes]) -> 
     """Write the files in ``certs/public``, for clients that trust the ``authorities``."""
     from cryptography import x509
 
-    from kavka.security.tls import generate  # slow to import
+    from kavka.security.tls import client_trust, generate  # slow to import
 
     directory = public_directory(folder)
     directory.mkdir(0o700, exist_ok=True)
     generator = generate.CertificateGenerator(datetime.now(UTC), generate.DAYS, os.urandom)
     trusted = [x509.load_der_x509_certificate(bytes(each)) for each in authorities]
     for store in generate.trust_files(generator, trusted, generate.PUBLIC_TRUST_PASSWORD):
-        write_file(directory / store.name, store.data)
+        write_file(directory / store.name, client_trust.keeping_authorities(directory, store).data)
     for file in _public_files(folder, instance, _stored_password(folder, instance)):
         _write(folder, instance, file)
+
+
+def trust(folder: Path, authorities: list[bytes]) -> dict[Path, str]:
+    """Add CAs to the clients' trust stores. Return the reason for each that failed. *Blocks.*"""
+    from kavka.security.tls import client_trust  # slow to import
+    from kavka.security.tls.entries import KeyStoreError
+
+    failures = {}
+    for directory in (folder / CERTIFICATES, public_directory(folder)):
+        for name in client_trust.TRUST_FILES:
+            try:
+                client_trust.add_authorities(directory / name, authorities)
+            except FileNotFoundError:
+                continue
+            except (OSError, KeyStoreError) as error:
+                failures[directory / name] = str(error)
+    return failures
 
 
 def store_password(folder: Path, instance: Instance, password: str) -> None:

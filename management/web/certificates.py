@@ -31,6 +31,7 @@ async def _render(call: Call, error: str = "", plan: RotationPlan | None = None)
         admin=await has_role(call, "admin"),
         plan=plan,
         steps="" if plan is None else msgspec.json.encode(plan.steps).decode(),
+        authorities="" if plan is None else msgspec.json.encode(plan.authorities).decode(),
         error=error,
     )
 
@@ -52,17 +53,30 @@ async def check(call: Call) -> Response:
 async def replace(call: Call) -> Response:
     """Start installing the certificates that the user has uploaded and reviewed.
 
-    The files are already on the brokers, so the submitted form contains only their paths.
+    The files are already on the brokers, so the submitted form contains only their paths and CAs.
     """
     fields = await call.form()
     try:
         steps = msgspec.json.decode(fields.get(_STEPS, ""), type=list[Changes], strict=False)
-        if not steps or not all(map(_only_certificates, steps)):
+        authorities = msgspec.json.decode(fields.get("authorities", "[]"), type=list[bytes])
+        has_valid_steps = bool(steps) and all(map(_only_certificates, steps))
+        if not has_valid_steps or not all(map(_is_certificate, authorities)):
             raise Problem(400, "INVALID_REQUEST", tr("Unknown form action"))
+        await api.update_client_files(call, authorities)
         await api.start_installation(call, steps)
     except Exception as failure:
         return await _render(call, form_error(failure))
     return redirect("/tasks", "task")
+
+
+def _is_certificate(data: bytes) -> bool:
+    from cryptography import x509
+
+    try:
+        x509.load_der_x509_certificate(data)
+    except (ValueError, x509.InvalidVersion):
+        return False
+    return True
 
 
 def _only_certificates(step: Changes) -> bool:

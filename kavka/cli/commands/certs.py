@@ -126,6 +126,7 @@ def generate(
     from pathlib import Path
 
     from kavka.security.tls import generate as generation
+    from kavka.security.tls.client_trust import keeping_authorities
 
     location = Path(directory)
     # A profile's listeners depend on whether there is a key store, as there will be.
@@ -149,6 +150,8 @@ def generate(
             )
         )
     files += _stores(maker, authority, names, client_name, password, client_password)
+    if keep_ca:
+        files = [keeping_authorities(location, each) for each in files]
     files += _settings(location, password, client_password)
     is_renewal = keep_ca and (location / "clients").is_dir() and not _describes_clients()
     if is_renewal:

@@ -156,6 +156,11 @@ class ConsoleClient:
         if self._http is not None:
             self._http.close()
 
+    def reload_trust(self) -> None:
+        """Close the connection, and read the trusted CAs again for the next one."""
+        self.close()
+        self._http = None
+
     def __enter__(self) -> "ConsoleClient":
         return self
 

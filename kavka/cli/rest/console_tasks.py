@@ -42,6 +42,7 @@ def wait_for_task(console: ConsoleClient, task: "TaskInfo") -> "TaskInfo":
                 task = console.get(task_path(task.id), type(task))
             except ConsoleUnavailable:
                 # A task that changes settings can restart the console. New connections wait for it.
+                console.reload_trust()  # it may have a new certificate
                 task = console.get(task_path(task.id), type(task))
     except ConsoleUnavailable as error:
         raise ConsoleUnavailable(f"{error.message}. {hint}") from None

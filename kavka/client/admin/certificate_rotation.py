@@ -69,6 +69,8 @@ class RotationPlan(msgspec.Struct):
     certificates: list[Certificate]
     warnings: list[str]
     steps: "list[Settings]"
+    authorities: list[bytes] = []
+    """The certificates that clients must trust afterwards."""
 
 
 async def fetch_certificates(brokers: "RequestSender", ids: list[int]) -> CertificateResponses:
@@ -169,9 +171,19 @@ async def prepare(
             target = last.setdefault(node, {}) if each.of_brokers else second[node]
             target[prefix + _TRUST] = staged[node].trust_store
     own = leaf_certificates(chains)
-    return RotationPlan(
-        own, name_warnings(own, hosts), [each for each in (first, second, last) if each]
-    )
+    steps = [each for each in (first, second, last) if each]
+    known = [bytes(one) for _, each in listeners for one in each.trusted]
+    known += await asyncio.to_thread(_uploaded_authorities, upload)
+    authorities = trust_anchors(map(bytes, chains), known)
+    return RotationPlan(own, name_warnings(own, hosts), steps, authorities)
+
+
+def _uploaded_authorities(upload: "Upload") -> list[bytes]:
+    from kavka.security.tls.stores import read_trusted
+
+    if not upload.trust_store:
+        return []
+    return read_trusted(upload.trust_store, upload.trust_store_password or None)
 
 
 def _trusting_both(
