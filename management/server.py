@@ -33,6 +33,7 @@ from kavka.management.http.libraries import (
     check_uvicorn,
     warn_of_vulnerabilities,
 )
+from kavka.management.http.plaintext import ask_for_https, is_plain_http
 from kavka.management.startup import LocalBroker, StartupParams, wait_for_broker
 from kavka.runtime import platform
 from kavka.runtime.log_output import flush_log
@@ -134,6 +135,9 @@ class HttpConnection(H11Protocol):
         super().connection_lost(exc)
         if not self._on_end.done():
             self._on_end.set_result(None)
+
+    def _unsupported_upgrade_warning(self) -> None:
+        """Ignore an offer to upgrade, as HTTP allows. Java's client offers h2c by default."""
 
     def resume_writing(self) -> None:
         self._stalled_since = self.loop.time()  # the buffer may refill to the same size
@@ -322,6 +326,11 @@ class Server:
             tls = {"ssl": self._tls.context, "ssl_handshake_timeout": seconds}
         ended: asyncio.Future[None] = self._loop.create_future()
         try:
+            async with asyncio.timeout(TLS_HANDSHAKE_SECONDS_MAX):
+                if tls and await is_plain_http(sock):
+                    await ask_for_https(sock)
+                    sock.close()
+                    return
             await self._loop.connect_accepted_socket(
                 partial(self._connect, on_end=ended), sock, **tls
             )

@@ -1,7 +1,9 @@
 """The HTTP server's limits on slow clients, connections and body size, and its shutdown."""
 
 import asyncio
+import logging
 import socket
+import ssl
 from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import Mock
@@ -108,6 +110,30 @@ def test_an_oversized_body_is_rejected(monkeypatch: pytest.MonkeyPatch, body: by
         reader, writer = await connect()
         writer.write(b"POST / HTTP/1.1\r\nHost: localhost\r\n" + body)
         assert b" 413 " in await reader.readuntil(b"\r\n")
+        writer.close()
+
+    serving(test)
+
+
+def test_an_offer_of_http_2_is_ignored_quietly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(logging.getLogger("uvicorn.error"), "warning", warning := Mock())
+
+    async def test(connect: Connect, server: Server) -> None:
+        reader, writer = await connect()
+        writer.write(REQUEST[:-2] + b"Connection: Upgrade\r\nUpgrade: h2c\r\n\r\n")
+        assert b" 200 " in await reader.readline()
+        writer.close()
+
+    serving(test)
+    warning.assert_not_called()
+
+
+def test_plain_http_to_an_https_port_gets_an_explanation() -> None:
+    async def test(connect: Connect, server: Server) -> None:
+        server.secure(Mock(context=ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)), None)
+        reader, writer = await connect()
+        writer.write(REQUEST)
+        assert b"use https://" in await reader.read()
         writer.close()
 
     serving(test)
