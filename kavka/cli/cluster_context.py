@@ -181,6 +181,23 @@ def _read_instance(name: str) -> dict[str, str]:
     return values
 
 
+def running_instances() -> list[str]:
+    """Return the names of this user's instances that have a running broker."""
+    from kavka.management.instances import process
+    from kavka.management.instances.errors import InstanceError
+    from kavka.management.instances.home import Home
+
+    try:
+        home = Home.of(None, os.environ)
+        return [
+            each.name
+            for each in home.all()
+            if any(process.find(home.path / each.id / f"{node.name}.pid") for node in each.nodes)
+        ]
+    except (InstanceError, OSError, RuntimeError):  # the last if there is no home directory
+        return []
+
+
 def _remember(invocation: click.Context, _: click.Parameter, name: str | None) -> None:
     if name == "":  # probably an unset shell variable, which must not select the local cluster
         raise click.BadParameter("name an instance or a client file")

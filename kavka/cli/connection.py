@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import click
 
-from kavka.cli.cluster_context import CONTEXT, ClusterContext, selected_context
+from kavka.cli.cluster_context import CONTEXT, ClusterContext, running_instances, selected_context
 from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words, warn_once
 from kavka.cli.script_mode import is_script
 from kavka.cli.service_variables import (
@@ -344,6 +344,10 @@ def _unreachable_message(
             f"{servers} did not respond; if it requires TLS or SASL, set security.protocol in a "
             "--command-config file"
         )
+    is_default = not (options.source or options.names_brokers(settings) or is_script())
+    if is_default and (names := running_instances()):
+        choices = " or ".join(shell_words("--context", name) for name in names)
+        return f"Cannot reach any broker ({reason}). To use a running instance, add {choices}"
     choice = options.context or ConnectionOptions(servers, options.file, {})
     command = shell_words("kavka", "doctor", *choice.arguments())
     return f"Cannot reach any broker ({reason}). For details, run: {command}"

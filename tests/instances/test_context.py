@@ -28,6 +28,10 @@ def test_commands_act_as_the_first_user(
         "instance create shop --brokers 1 --profile managed --user alice --password-file password "
         f"--port {free_port(0, 80, 82, 84, 282, 382) + 82}"
     )
+    with monkeypatch.context() as bare:
+        bare.delenv("KAVKA_CONTEXT")
+        bare.setattr("kavka.client.settings.DEFAULT_SERVERS", f"127.0.0.1:{free_port()}")
+        assert "add --context shop" in output("topics list", 1)
     output("users set bob --password-file password")
     assert "bob" in output("users list")
     assert "super user" in output("users set instance --password-file password")
