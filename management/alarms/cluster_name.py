@@ -28,9 +28,14 @@ def short_id(cluster_id: str) -> str:
     return cluster_id[:_ID_CHARACTERS]
 
 
+def short_host() -> str:
+    """Return the name of this console's host, without its domain."""
+    return socket.gethostname().partition(".")[0]
+
+
 def with_host(name: str) -> str:
     """Add this console's host to a cluster's name."""
-    return f"{name}@{socket.gethostname().partition('.')[0]}"
+    return f"{name}@{short_host()}"
 
 
 class ClusterName:

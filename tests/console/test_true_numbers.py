@@ -41,10 +41,10 @@ def write_aged(broker, topic: str, *partitions: list[int]) -> None:
             client.produce(topic, build_batch(records, base_offset=0), partition=index)
 
 
-def test_the_overview_names_the_cluster_as_the_header_does(browser) -> None:
+def test_the_overview_names_the_host_as_the_header_does(browser) -> None:
     page = browser.get("/").text
-    name = re.search(r'class="cluster-label" title="(.*?)@', page)[1]
-    assert f"<h1>{name}</h1>" in page
+    host = re.search(r'class="cluster-label" title=".*?@(.*?)"', page)[1]
+    assert f"<h1>Cluster on {host}</h1>" in page
 
 
 def test_the_overview_and_a_broker_count_topics_alike(broker, browser) -> None:

@@ -28,7 +28,9 @@
       fill(form, values);
     }
     dialog.showModal();
-    dialog.querySelector(".body :is(input:not([type=hidden], [readonly]), select, textarea)")?.focus();
+    const first = dialog.querySelector(".body :is(input:not([type=hidden], [readonly]), select, textarea)");
+    first?.focus();
+    if (first instanceof HTMLInputElement) first.select(); // so that typing replaces a suggestion
   };
 
   // Recent browsers run these commands without a script, but cannot fill in the form.
