@@ -1,5 +1,6 @@
 """Authentication and authorization for the schema registry, using the broker's users and ACLs."""
 
+import asyncio
 import base64
 import hmac
 import secrets
@@ -84,6 +85,7 @@ class Authenticator:
     def __init__(self, app: "AppState") -> None:
         self._app = app
         self._anonymous_access = anonymous_access(app.config)
+        self._local_check = asyncio.Lock()
         self._key = secrets.token_bytes(32)
         self._verified: dict[bytes, float] = {}  # expiry time by the credentials' HMAC
 
@@ -93,9 +95,7 @@ class Authenticator:
         scheme, _, credentials = request.headers.get("authorization", "").partition(" ")
         scheme, credentials = scheme.lower(), credentials.strip()
         has_credentials = scheme in ("basic", "bearer") and credentials not in _EMPTY_CREDENTIALS
-        if await self._admits_anonymous(request) and (
-            not has_credentials or await self._has_no_users()
-        ):
+        if await self._is_anonymous(request, has_credentials):
             user: ConsoleUser | None = ConsoleUser(ANONYMOUS, address)
         elif has_credentials and scheme == "bearer":
             user = await self._token_user(credentials, address)
@@ -114,10 +114,16 @@ class Authenticator:
         response = await self._app.brokers.send(CheckAccessRequest(), CheckAccessResponse)
         return response.has_no_users
 
-    async def _admits_anonymous(self, request: "Request") -> bool:
-        if self._anonymous_access == "local":
+    async def _is_anonymous(self, request: "Request", has_credentials: bool) -> bool:
+        if self._anonymous_access == "none":
+            return False
+        if has_credentials and not await self._has_no_users():
+            return False
+        if self._anonymous_access == "all":
+            return True
+        # This scans the host's processes. Many scans at once would take the console's threads.
+        async with self._local_check:
             return await is_local_user(self._app.config, request)
-        return self._anonymous_access == "all"
 
     async def _token_user(self, token: str, address: str) -> ConsoleUser | None:
         login = await self._app.logins.find(token, "token")
