@@ -199,6 +199,7 @@ class Server:
         self.connections = 0
         """Number of open connections, including those still in the TLS handshake."""
         self._listening: Sequence[socket.socket] = ()
+        self._last_end = float("-inf")  # when a connection last ended
         self._accepting = False
         self._shutting_down = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -340,6 +341,7 @@ class Server:
             sock.close()
         finally:
             self.connections -= 1
+            self._last_end = self._loop.time()
             self._update_keep_alive()
             self._accept()
 
@@ -351,6 +353,8 @@ class Server:
     def _evict_idle(self) -> None:
         """Close the longest-unused keep-alive connection, if any, to make room for a new client."""
         since = self._loop.time() - _EVICT_IDLE_SECONDS
+        if self._last_end > since:
+            return  # clients are taking turns, which cannot lose a request
         if unused := [each for each in self._http_connections() if each.is_unused(since)]:
             # With TLS, close() would wait for a client that is not reading.
             min(unused, key=lambda each: each.idle_since).transport.abort()
