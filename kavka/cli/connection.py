@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 import click
 
 from kavka.cli.cluster_context import CONTEXT, ClusterContext, running_instances, selected_context
-from kavka.cli.output import ignore_broken_pipe, sanitize, shell_words, warn_once
+from kavka.cli.output import ignore_broken_pipe, note_once, sanitize, shell_words, warn_once
 from kavka.cli.script_mode import is_script
 from kavka.cli.service_variables import (
     CONSOLE_ENV,
@@ -171,7 +171,7 @@ class ConnectionOptions(NamedTuple):
         if not self.names_brokers(settings):
             warn_once(f"{self.source} has no bootstrap.servers, so this command acts on {target}")
         elif OTHER_ADDRESSES in settings.values:
-            warn_once(f"this command acts on {target}, although {self.source} names other brokers")
+            note_once(f"this command acts on {target}, although {self.source} names other brokers")
 
     async def warn_of_target(self, settings: "ClientSettings") -> None:
         """Name the brokers in ``settings`` if a file or a variable suggests another cluster."""

@@ -31,7 +31,16 @@ def sanitize(text: str) -> str:
 
 def warn_once(message: str) -> None:
     """Print a warning, unless the running command has already printed it."""
-    text = sanitize(f"Warning: {message}")
+    _print_once(f"Warning: {message}")
+
+
+def note_once(message: str) -> None:
+    """Like :func:`warn_once`, for a documented effect that the user may well intend."""
+    _print_once(f"Note: {message}")
+
+
+def _print_once(line: str) -> None:
+    text = sanitize(line)
     context = click.get_current_context(silent=True)
     if context is not None and text not in context.meta:  # a command may connect several times
         context.meta[text] = True

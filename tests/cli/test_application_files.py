@@ -49,7 +49,7 @@ def test_a_group_from_the_file_is_named(broker, topic, file):
     file.write_text(f"bootstrap.servers={broker.bootstrap}\ngroup.id=billing")
     line = ("consume", topic, "-n", "0", "--command-config", str(file))
     assert "the group billing" in run(*line).stderr
-    assert "Warning" not in run(*line, "--group", "mine").stderr
+    assert "the group" not in run(*line, "--group", "mine").stderr
 
 
 def test_an_option_beats_a_contexts_start_position(broker, topic, file):

@@ -8,7 +8,7 @@ import click
 
 from kavka.cli.connection import ConnectionOptions, connection_options
 from kavka.cli.options import JSON, grouped_options, reject_options
-from kavka.cli.output import warn_once
+from kavka.cli.output import note_once, warn_once
 from kavka.cli.records.record_format import (
     SCHEMA_FORMATTERS,
     Formatter,
@@ -243,7 +243,7 @@ def consume(
     if options.group and not is_group_chosen:
         commits = sharing.share or options.properties.auto_commit
         effect = "joins it and moves its offsets" if commits else "joins it"
-        warn_once(
+        note_once(
             f"{connection.source} names the group {options.group}, so this command {effect}. To "
             "leave the group alone, pass the file to --context"
         )
