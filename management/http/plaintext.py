@@ -5,14 +5,9 @@ import json
 import socket
 from typing import Final
 
+from kavka.runtime.texts import tr
+
 _READ_BYTES: Final = 64 * 1024
-_MESSAGE: Final = "This port requires TLS, so use https://"
-# The registry's clients read the first two fields, and the console's read the last.
-_ERROR: Final = {
-    "message": _MESSAGE,
-    "error_code": 400,
-    "error": {"code": "HTTPS_REQUIRED", "message": _MESSAGE},
-}
 
 
 async def is_plain_http(sock: socket.socket) -> bool:
@@ -30,7 +25,10 @@ async def is_plain_http(sock: socket.socket) -> bool:
 async def ask_for_https(sock: socket.socket) -> None:
     """Send an error. A redirect would let a client go on sending its password in the clear."""
     loop = asyncio.get_running_loop()
-    body = json.dumps(_ERROR).encode()
+    message = tr("This port requires TLS, so use https://")
+    for_registry = {"message": message, "error_code": 400}
+    for_console = {"error": {"code": "HTTPS_REQUIRED", "message": message}}
+    body = json.dumps({**for_registry, **for_console}).encode()
     head = (
         "HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n"
         f"content-length: {len(body)}\r\nconnection: close\r\n\r\n"
