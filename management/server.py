@@ -62,6 +62,7 @@ _STREAMS_SECONDS_MAX: Final = 3.0  # graceful shutdown: wait for streaming respo
 _NEXT_REQUEST_SECONDS: Final = 0.5
 _EVICT_IDLE_SECONDS: Final = 2.0  # a connection that was used since may have a request on its way
 _KEEP_ALIVE_SHARE: Final = 0.75  # of the connections; further clients take turns on the rest
+_ITERATIONS_PER_HANDSHAKE: Final = 8  # of the event loop; a request needs dozens
 _POLL_SECONDS: Final = 0.05
 _V4_IN_V6: Final = "::ffff:"
 _CHUNK_BYTES: Final = 64 * 1024
@@ -200,6 +201,7 @@ class Server:
         """Number of open connections, including those still in the TLS handshake."""
         self._listening: Sequence[socket.socket] = ()
         self._last_end = float("-inf")  # when a connection last ended
+        self._handshake_turn = asyncio.Lock()
         self._accepting = False
         self._shutting_down = False
         self._tasks: set[asyncio.Task[None]] = set()
@@ -320,6 +322,12 @@ class Server:
         audit_rejected_connection(ip, MANAGEMENT, rule)
         return False
 
+    async def _pace_handshake(self) -> None:
+        """Space out TLS handshakes, a burst of which would delay running requests and probes."""
+        async with self._handshake_turn:
+            for _ in range(_ITERATIONS_PER_HANDSHAKE):
+                await asyncio.sleep(0)
+
     async def _serve(self, sock: socket.socket) -> None:
         tls: dict[str, Any] = {}
         if self._tls is not None:
@@ -332,6 +340,8 @@ class Server:
                     await ask_for_https(sock)
                     sock.close()
                     return
+            if tls:
+                await self._pace_handshake()
             await self._loop.connect_accepted_socket(
                 partial(self._connect, on_end=ended), sock, **tls
             )

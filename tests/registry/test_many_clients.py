@@ -33,7 +33,7 @@ async def run_clients(port, count, tls=None):
                 writers.append(writer)
             writer.write(REQUEST)
             head = (await reader.readuntil(b"\r\n\r\n")).lower()
-            assert head.startswith(b"http/1.1 200")
+            assert head.startswith(b"http/1.1 200"), head + await reader.read(1_000)
             await reader.readexactly(int(re.search(rb"content-length: (\d+)", head)[1]))
             is_open = b"connection: close" not in head
             if not is_open:
