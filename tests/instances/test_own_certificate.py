@@ -1,12 +1,13 @@
 """An instance's client files after a move to the user's own CA."""
 
+import ssl
 from pathlib import Path
 
 import pytest
 
 from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from kavka.security.tls.stores import read_trusted
-from tests.support.broker_process import free_port
+from tests.support.broker_process import free_port, wait_for
 from tests.support.cli import run
 
 
@@ -18,6 +19,13 @@ def succeed(line):
 
 def trusted(path):
     return set(read_trusted(Path(path).read_bytes(), PUBLIC_TRUST_PASSWORD))
+
+
+def is_verified_by(authority, port):
+    try:
+        return bool(ssl.get_server_certificate(("127.0.0.1", port), ca_certs=authority))
+    except OSError:
+        return False
 
 
 @pytest.mark.long
@@ -41,6 +49,8 @@ def test_the_client_files_trust_a_replaced_certificate(home, tmp_path, monkeypat
     succeed(f"{replace} --password-file password --dry-run")
     assert trusted(certs / "ca.crt") == before
     done = succeed(f"{replace} --password-file password")
+    port = home.find("shop").read().nodes[0].clients
+    wait_for("the new certificate", lambda: is_verified_by("own/ca.crt", port))
     succeed("topics list --context shop")
     assert "client.truststore.pem" in done.stderr
 
