@@ -50,6 +50,7 @@ SUPERVISED = {
     "broker/server.py": (3, "awaits the tasks, and its timer only ends the process"),
     "broker/embed.py": (1, "raises the thread's error from start() or stop()"),
     "broker/controlled_time.py": (1, "hands the thread's error to the task that awaits it"),
+    "broker/requests/admin_fence.py": (1, "its request awaits the task, or cancels it"),
     "broker/logging/watchdog.py": (1, "restarts its loop"),
     "broker/console_host/child.py": (1, "ManagementHost restarts the process"),
     "replication/store/monitor.py": (1, "awaits the task, or reports its failure"),
