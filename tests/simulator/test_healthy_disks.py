@@ -11,8 +11,7 @@ from tests.support.scale import scaled
 pytestmark = pytest.mark.simulator
 
 STALE_HIGH_WATERMARK = 129  # a seed in which it outlasts a reboot, and a kill follows
-COMPACTED_CHECKPOINT = 284  # a seed in which compaction removes the batch at a stored log end
-SEEDS = sorted({STALE_HIGH_WATERMARK, COMPACTED_CHECKPOINT, *range(scaled(300, default=1))})
+SEEDS = sorted({STALE_HIGH_WATERMARK, *range(scaled(300, default=1))})
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -1,4 +1,4 @@
-"""What the clients were told, and which of it the guarantees still protect.
+"""The acknowledged writes, and which of them the guarantees still protect.
 
 The model avoids no failure. ``Model.expose`` is the table in ``docs/reference/guarantees.md``.
 """

@@ -66,8 +66,8 @@ def _only_markers(before: Any) -> Any:
     return lambda self, deletions, is_deleted: before(self, deletions, lambda _: False)
 
 
-def _never_rolled(before: Any) -> Any:
-    return lambda *arguments, **options: before(*arguments, **options | {"is_rolled": False})
+def _never_compacted(before: Any) -> Any:
+    return lambda *arguments, **options: before(*arguments, **options | {"may_be_compacted": False})
 
 
 def _any_version(before: Any) -> Any:
@@ -104,7 +104,7 @@ CHANGES = {
         (MetadataCache, "on_topic_deleted", _forgets_configs_by_name),
     ],
     "inherited-offsets": [(MarkerReader, "add_to", _only_markers)],
-    "gap-as-damage": [(BatchReader, "__init__", _never_rolled)],
+    "gap-as-damage": [(BatchReader, "__init__", _never_compacted)],
     "unclean-keys": [(StoredBounds, "note_overcompacted", _returns(None))],
     "vanished-segment": [(Witnesses, "_is_beyond_compaction", _returns(False))],
     "lost-config-change": [

@@ -15,7 +15,7 @@ from tests.simulator.explorer.model import (
 
 
 class Content(NamedTuple):
-    """What a replica serves."""
+    """The content that a replica serves."""
 
     offsets: dict[Write, int]
     hangs_from: float = inf  # the offset of a hanging transaction; later outcomes are unknown
