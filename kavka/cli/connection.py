@@ -90,7 +90,6 @@ class ConnectionOptions(NamedTuple):
 
     def settings(self) -> "ClientSettings":
         """Return the client settings for these options. Raises ConfigError if they are invalid."""
-        from kavka.client.client_file import UNRESOLVED_ADDRESS
         from kavka.client.librdkafka_settings import as_java
         from kavka.client.settings import parse_settings
 
@@ -102,13 +101,7 @@ class ConnectionOptions(NamedTuple):
         if self.selected:  # without these options, pasted advice would act on the context
             self.selected.advised_options = self.arguments()
         values = as_java(self._values_without_context(), warn_once)
-        servers = self.servers or self._default_servers(values)
-        if UNRESOLVED_ADDRESS in values and not (servers or values["bootstrap.servers"]):
-            raise ConfigError(
-                "bootstrap.servers",
-                f"Cannot resolve bootstrap.servers in {self.source}. Add --bootstrap-server",
-            )
-        return parse_settings(values, servers)
+        return parse_settings(values, self.servers or self._default_servers(values))
 
     def _values_without_context(self) -> dict[str, str]:
         from kavka.client.client_file import read_client_file
@@ -148,7 +141,8 @@ class ConnectionOptions(NamedTuple):
         from kavka.client.client_file import servers_in
 
         named = self.servers or servers_in(settings.values)
-        return bool(named or os.environ.get(BOOTSTRAP_SERVER_ENV))
+        uses_variable = os.environ.get(BOOTSTRAP_SERVER_ENV) and not is_script()
+        return bool(named or uses_variable)
 
     def cluster_for_prompt(self) -> str:
         """Return the words that name the cluster in a prompt, if the command line does not."""
@@ -174,7 +168,17 @@ class ConnectionOptions(NamedTuple):
             note_once(f"this command acts on {target}, although {self.source} names other brokers")
 
     async def warn_of_target(self, settings: "ClientSettings") -> None:
-        """Name the brokers in ``settings`` if a file or a variable suggests another cluster."""
+        """Name the brokers in ``settings`` if a file or a variable suggests another cluster.
+
+        Raises ConfigError if the default address would stand in for one that is unresolved.
+        """
+        from kavka.client.client_file import UNRESOLVED_ADDRESS
+
+        if UNRESOLVED_ADDRESS in settings.values and not self.names_brokers(settings):
+            raise ConfigError(
+                "bootstrap.servers",
+                f"Cannot resolve bootstrap.servers in {self.source}. Add --bootstrap-server",
+            )
         self._warn_of_file(settings)
         if self.servers or self.context or is_script():
             return

@@ -5,6 +5,7 @@ import json
 import pytest
 from confluent_kafka import Producer
 
+from kavka.testing import Kavka
 from tests.support.cli import kavka, run
 
 
@@ -42,6 +43,17 @@ def test_an_unresolved_address_needs_a_replacement(broker, file, monkeypatch, ad
     assert run(*line, "-b", broker.bootstrap).returncode == 0
     monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
     assert run(*line).returncode == 0
+
+
+def test_a_named_registry_needs_no_resolved_brokers(file):
+    file.write_text("config.providers=vault\nbootstrap.servers=${vault:brokers}")
+    options = ("--command-config", str(file))
+    for command in ("schemas list", "doctor", "produce orders --value a"):
+        done = run(*command.split(), *options)
+        assert (done.returncode, "Cannot resolve bootstrap.servers" in done.stderr) == (1, True)
+    with Kavka() as k:
+        done = run("schemas", "list", *options, "--schema-registry-url", k.schema_registry_url)
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_group_from_the_file_is_named(broker, topic, file):
