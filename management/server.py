@@ -63,6 +63,7 @@ _NEXT_REQUEST_SECONDS: Final = 0.5
 _EVICT_IDLE_SECONDS: Final = 2.0  # a connection that was used since may have a request on its way
 _KEEP_ALIVE_SHARE: Final = 0.75  # of the connections; further clients take turns on the rest
 _ITERATIONS_PER_HANDSHAKE: Final = 8  # of the event loop; a request needs dozens
+_WINDOWS_SOCKETS_MAX: Final = 512  # with more, select() fails and ends the event loop
 _POLL_SECONDS: Final = 0.05
 _V4_IN_V6: Final = "::ffff:"
 _CHUNK_BYTES: Final = 64 * 1024
@@ -195,7 +196,8 @@ class Server:
         self._tls = tls
         self._sources = sources
         self._connections_max = connections_max or CONSOLE_CONNECTIONS_MAX
-        if (files := platform.open_file_limit()) is not None:
+        files = _WINDOWS_SOCKETS_MAX if platform.WINDOWS else platform.open_file_limit()
+        if files is not None:
             self._connections_max = min(self._connections_max, files // 2)
         self.connections = 0
         """Number of open connections, including those still in the TLS handshake."""

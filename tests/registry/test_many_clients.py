@@ -6,6 +6,7 @@ import re
 import pytest
 
 from kavka.management.registry import limits
+from kavka.runtime import platform
 from kavka.runtime.platform import raise_open_file_limit
 from kavka.testing import Kavka
 from tests.support import secured
@@ -70,3 +71,13 @@ def test_clients_beyond_the_limit_take_turns(monkeypatch):
         RegistryClient(k.schema_registry_url).register("orders-value", '"long"')
         port = int(k.schema_registry_url.rpartition(":")[2])
         assert asyncio.run(run_clients(port, 60)) > 60
+
+
+def test_clients_take_turns_before_select_fails_on_windows(monkeypatch):
+    raise_open_file_limit()
+    with Kavka() as k:
+        with monkeypatch.context() as patch:
+            patch.setattr(platform, "WINDOWS", True)
+            url = k.schema_registry_url  # starts the registry
+        RegistryClient(url).register("orders-value", '"long"')
+        assert asyncio.run(run_clients(int(url.rpartition(":")[2]), 300)) > 300
