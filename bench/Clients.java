@@ -18,6 +18,13 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.common.utils.Bytes;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.Materialized;
+import org.apache.kafka.streams.state.KeyValueStore;
 
 /**
  * The Java side of bench/clients.py: producers and consumers in one JVM, which stays warm.
@@ -66,16 +73,33 @@ public class Clients {
         return found;
     }
 
+    /** Starts an application that stores each key's latest value, and writes every update. */
+    static KafkaStreams startStreams(Properties settings, String input, String output) {
+        var store = Materialized.<byte[], byte[], KeyValueStore<Bytes, byte[]>>as("latest");
+        var builder = new StreamsBuilder();
+        builder.stream(input, Consumed.with(Serdes.ByteArray(), Serdes.ByteArray()))
+                .groupByKey()
+                .reduce((earlier, later) -> later, store.withCachingDisabled())
+                .toStream()
+                .to(output);
+        var streams = new KafkaStreams(builder.build(), settings);
+        streams.start();
+        return streams;
+    }
+
     /** A producer and an optional consumer. A value starts with its due time and its number. */
     static class Session {
         final String topic;
+        final String consumedTopic;
         final int rate;
+        final long transactionNanos; // 0 without transactions
         final byte[] value;
         final byte[][] keys = new byte[KEYS][];
         final KafkaProducer<byte[], byte[]> producer;
         final BitSet received = new BitSet();
         final Histogram endToEnd = new Histogram(3);
         KafkaConsumer<byte[], byte[]> consumer;
+        KafkaStreams streams;
         Thread reader;
         Thread writer;
         volatile boolean sending;
@@ -84,10 +108,13 @@ public class Clients {
         int next;
         int first;
         long began;
+        boolean inTransaction;
 
         Session(String[] fields) throws Exception {
             Properties load = section(fields, "load.");
             topic = load.getProperty("topic");
+            consumedTopic = load.getProperty("output", topic);
+            transactionNanos = Long.parseLong(load.getProperty("transaction.ms", "0")) * 1_000_000;
             rate = Integer.parseInt(load.getProperty("rate"));
             value = new byte[Integer.parseInt(load.getProperty("size"))];
             new Random(1).nextBytes(value);
@@ -98,6 +125,13 @@ public class Clients {
             }
             var serializer = new ByteArraySerializer();
             producer = new KafkaProducer<>(section(fields, "producer."), serializer, serializer);
+            if (transactionNanos > 0) {
+                producer.initTransactions();
+            }
+            Properties application = section(fields, "streams.");
+            if (!application.isEmpty()) {
+                streams = startStreams(application, topic, consumedTopic);
+            }
             Properties settings = section(fields, "consumer.");
             if (!settings.isEmpty()) {
                 var deserializer = new ByteArrayDeserializer();
@@ -145,6 +179,10 @@ public class Clients {
 
         void close() throws InterruptedException {
             producer.close();
+            if (streams != null) {
+                streams.close();
+                streams.cleanUp();
+            }
             if (consumer != null) {
                 consumer.wakeup();
                 reader.join();
@@ -152,10 +190,15 @@ public class Clients {
         }
 
         void write() {
+            long commitAt = began + transactionNanos;
             while (sending) {
                 long now = System.nanoTime();
                 long due = rate == 0 ? now : began + (next - first) * 1_000_000_000L / rate;
-                if (due <= now) {
+                // Going by the due time gives a slow broker as many transactions as a fast one.
+                if (inTransaction && due >= commitAt) {
+                    commit();
+                    commitAt += transactionNanos;
+                } else if (due <= now) {
                     send(null, due);
                 } else {
                     LockSupport.parkNanos(Math.max(due - now, TICK_NANOS));
@@ -163,7 +206,16 @@ public class Clients {
             }
         }
 
+        void commit() {
+            producer.commitTransaction();
+            inTransaction = false;
+        }
+
         void send(Integer partition, long due) {
+            if (transactionNanos > 0 && !inTransaction) {
+                producer.beginTransaction();
+                inTransaction = true;
+            }
             // The producer copies the value before send() returns.
             ByteBuffer.wrap(value).putLong(due).putInt(next);
             var record = new ProducerRecord<>(topic, partition, keys[next++ % KEYS], value);
@@ -181,6 +233,9 @@ public class Clients {
         /** Waits for the records in flight and returns how many the consumer has not received. */
         int drain() throws InterruptedException {
             producer.flush();
+            if (inTransaction) {
+                commit();
+            }
             if (consumer == null) {
                 return 0;
             }
@@ -194,7 +249,7 @@ public class Clients {
         }
 
         void read() {
-            consumer.subscribe(List.of(topic));
+            consumer.subscribe(List.of(consumedTopic));
             try {
                 while (true) {
                     receive(consumer.poll(Duration.ofSeconds(1)));

@@ -150,9 +150,10 @@ def environment() -> dict[str, str]:
     return {key: value for key, value in os.environ.items() if key != "PYTHONDONTWRITEBYTECODE"}
 
 
-def java_command(*arguments: str) -> list[str]:
+def java_command(*arguments: str, with_streams: bool = False) -> list[str]:
     """Return the command line of a JVM with Kafka's classes and Kafka's JVM options."""
-    return java.command(KAFKA_RELEASE, *arguments, flags=KAFKA_JVM)
+    streams = java.class_path(f"streams-{KAFKA_RELEASE}") if with_streams else ""
+    return java.command(KAFKA_RELEASE, *arguments, ahead=streams, flags=KAFKA_JVM)
 
 
 class Kafka(KafkaNode):

@@ -39,6 +39,18 @@ class Load(NamedTuple):
     keyed: bool = True
     consumed: bool = True
     producer: Mapping[str, str] = {}
+    transaction_ms: int = 0  # how often the producer commits a transaction; 0 for no transactions
+    streamed: bool = False  # the records reach the consumer through a Kafka Streams application
+
+    @property
+    def has_transactions(self) -> bool:
+        """Whether the producer or the Streams application writes in transactions."""
+        return self.streamed or self.transaction_ms > 0
+
+
+def streams_topics(topic: str) -> tuple[str, str]:
+    """Return the output and the changelog of the Streams application that reads ``topic``."""
+    return f"{topic}-output", f"{topic}-streams-latest-changelog"
 
 
 class Outcome(NamedTuple):
@@ -107,7 +119,7 @@ class Jvm:
 @contextlib.contextmanager
 def java_clients() -> Iterator[Jvm]:
     """Run the JVM for Java sessions. It compiles its source file, which needs a JDK."""
-    command = java_command(str(Path(__file__).with_name("Clients.java")))
+    command = java_command(str(Path(__file__).with_name("Clients.java")), with_streams=True)
     pipe = subprocess.PIPE
     with (
         tempfile.NamedTemporaryFile(prefix="kavka-bench-") as log,
@@ -127,11 +139,23 @@ class JavaSession:
     def __init__(self, jvm: Jvm, topic: str, load: Load, connection: Mapping[str, str]) -> None:
         self._jvm = jvm
         self._name = str(next(self._numbers))
-        sections: dict[str, Mapping[str, object]] = {
+        sections: dict[str, dict[str, object]] = {
             "load": {"topic": topic, "size": load.size, "rate": load.rate, "keyed": load.keyed},
             "producer": {**connection, **load.producer},
-            "consumer": _consumer_settings(topic, connection) if load.consumed else {},
+            "consumer": {**_consumer_settings(topic, connection)} if load.consumed else {},
         }
+        if load.has_transactions:
+            sections["consumer"]["isolation.level"] = "read_committed"
+        if load.transaction_ms:
+            sections["load"]["transaction.ms"] = load.transaction_ms
+            sections["producer"]["transactional.id"] = topic
+        if load.streamed:
+            sections["load"]["output"], _ = streams_topics(topic)
+            sections["streams"] = {
+                **connection,
+                "application.id": f"{topic}-streams",
+                "processing.guarantee": "exactly_once_v2",
+            }
         arguments = (
             f"{section}.{key}={value}"
             for section, values in sections.items()
@@ -156,7 +180,7 @@ class LibrdkafkaSession:
     """
 
     def __init__(self, topic: str, load: Load, connection: Mapping[str, str]) -> None:
-        assert load.rate and load.keyed and load.consumed
+        assert load.rate and load.keyed and load.consumed and not load.has_transactions
         self._topic = topic
         self._rate = load.rate
         self._padding = random.Random(1).randbytes(load.size - _HEADER.size)

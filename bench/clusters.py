@@ -175,6 +175,8 @@ def kafka_nodes(hosts: Sequence[str]) -> list[Broker]:
             "listeners": f"PLAINTEXT://{node.bootstrap},CONTROLLER://{quorum[number]}",
             "advertised.listeners": f"PLAINTEXT://{node.bootstrap}",
             "offsets.topic.replication.factor": str(len(hosts)),
+            "transaction.state.log.replication.factor": str(len(hosts)),
+            "transaction.state.log.min.isr": str(min(len(hosts), 2)),
         }
         nodes.append(node)
     return nodes

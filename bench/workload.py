@@ -5,8 +5,17 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
-from bench.brokers import jvms_of
-from bench.clients import JavaSession, Jvm, LibrdkafkaSession, Load, Outcome, Session, send_for
+from bench.brokers import Kafka, jvms_of
+from bench.clients import (
+    JavaSession,
+    Jvm,
+    LibrdkafkaSession,
+    Load,
+    Outcome,
+    Session,
+    send_for,
+    streams_topics,
+)
 from bench.clusters import Cluster
 from bench.flood import FloodSession
 from bench.measure import warm_memory
@@ -25,6 +34,7 @@ class Workload(NamedTuple):
     brokers: int = 1
     secured: bool = False
     topic_config: Mapping[str, str] = {}
+    kavka_config: Mapping[str, str] = {}  # further topic configs, which Kafka does not have
 
 
 class Target(NamedTuple):
@@ -60,7 +70,15 @@ class Driver:
         self.topic = new_topic_name()
         self._load = workload.load
         self._stored = self._load.partitions
-        self.cluster.create(self.topic, self._load.partitions, workload.topic_config)
+        config = dict(workload.topic_config)
+        if self.cluster.name != Kafka.name:
+            config.update(workload.kavka_config)
+        self.cluster.create(self.topic, self._load.partitions, config)
+        self.topics = [self.topic]
+        if self._load.streamed:
+            output, changelog = streams_topics(self.topic)
+            self.cluster.create(output, self._load.partitions)
+            self.topics += output, changelog
         self.session = _connect(workload, target, self.topic)
 
     def turn(self, seconds: float) -> Turn:
@@ -76,11 +94,11 @@ class Driver:
 
 @contextlib.contextmanager
 def driving(workload: Workload, target: Target) -> Iterator[Driver]:
-    """Provide a driver, then disconnect its clients and delete its topic."""
+    """Provide a driver, then disconnect its clients and delete its topics."""
     driver = Driver(workload, target)
     with contextlib.closing(driver.session):
         yield driver
-    target.cluster.erase(driver.topic)
+    target.cluster.erase(*driver.topics)
 
 
 def turn_on_new_topic(workload: Workload, target: Target, seconds: float) -> Turn:

@@ -30,6 +30,9 @@ MIN_RATE: Final = 0.95  # of the offered rate
 _FEW: Final = Load(12, 200, 20_000)
 _MANY: Final = Load(100, 200, 20_000)
 _LARGER: Final = Load(100, 1024, 5_000)
+_SMALL: Final = Load(48, 100)
+_COMPACTED: Final = {"cleanup.policy": "compact"}
+_SYNCED: Final = {"flush.messages": "1"}
 _REFERENCE: Final = Load(30, 1024, keyed=False, consumed=False)
 
 ROWS: Final = {
@@ -43,7 +46,36 @@ ROWS: Final = {
     "librdkafka-sasl-ssl": Workload(
         "librdkafka, 100 partitions, 1 KB, 5,000/s, SASL_SSL", "librdkafka", _LARGER, secured=True
     ),
+    "validated": Workload(
+        "Full validation, 12 partitions, 200 B, 20,000/s",
+        "java",
+        _FEW,
+        kavka_config={"validate.all.batches": "true"},
+    ),
+    "compacted": Workload(
+        "Compacted, lz4, 12 partitions, 200 B, 20,000/s",
+        "java",
+        _FEW._replace(producer={"compression.type": "lz4"}),
+        topic_config=_COMPACTED,
+    ),
+    "synced": Workload(
+        "Synchronous flush, 12 partitions, 200 B, 20,000/s", "java", _FEW, topic_config=_SYNCED
+    ),
+    "transactions": Workload(
+        "Transactions, 100 partitions, 200 B, 20,000/s", "java", _MANY._replace(transaction_ms=100)
+    ),
+    "streams": Workload(
+        "Exactly-once Streams, 12 partitions, 200 B, 5,000/s",
+        "java",
+        Load(12, 200, 5_000, streamed=True),
+    ),
     "flat-out": Workload("Java, 12 partitions, 200 B, flat out", "java", Load(12, 200)),
+    "compacted-flat-out": Workload(
+        "Compacted, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_COMPACTED
+    ),
+    "synced-flat-out": Workload(
+        "Synchronous flush, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_SYNCED
+    ),
     "wide-requests": Workload(
         "1 KB to 30 partitions per request, acks=1, flat out",
         "wire",
@@ -58,6 +90,12 @@ ROWS: Final = {
     ),
     "replicated": Workload(
         "3 brokers, Java, 100 partitions, 1 KB, 2,000/s", "java", Load(100, 1024, 2_000), brokers=3
+    ),
+    "replicated-transactions": Workload(
+        "3 brokers, transactions, 100 partitions, 1 KB, 2,000/s",
+        "java",
+        Load(100, 1024, 2_000, transaction_ms=100),
+        brokers=3,
     ),
     "throughput": Workload(
         "3 brokers, high throughput (1 KB, acks=1)",
@@ -77,7 +115,7 @@ ROWS: Final = {
         "java",
         _REFERENCE._replace(producer={"acks": "1"}),
         brokers=3,
-        topic_config={"flush.messages": "1"},
+        topic_config=_SYNCED,
     ),
     "sync-both": Workload(
         "3 brokers, synchronous replication and flush (1 KB, acks=all)",

@@ -12,6 +12,7 @@ def _kafka(*artifacts: str) -> list[str]:
 LIBRARIES = {
     "4.4": _kafka("kafka-tools:4.4.0", "kafka_2.13:4.4.0"),
     "4.3": _kafka("kafka-tools:4.3.1", "kafka_2.13:4.3.1"),
+    "streams-4.4": _kafka("kafka-streams:4.4.0"),
     "streams-4.3": _kafka("kafka-streams-examples:4.3.1"),
     "mirror-4.3": _kafka("connect-mirror:4.3.1"),
     "integration-tests-4.3": _kafka(

@@ -11,7 +11,7 @@ import pytest
 from bench import chart
 from bench.audience import Shape, listening
 from bench.brokers import Kavka, running
-from bench.clients import Load
+from bench.clients import Load, java_clients
 from bench.clusters import Cluster
 from bench.results import ResultsFile
 from bench.scenarios import state_growth
@@ -21,6 +21,10 @@ from bench.warmup import WarmUp
 from bench.wire import NEWEST_FETCH_VERSION, Client, batch_of, fetch_frame, produce_frame
 from bench.workload import Target, Workload, driving
 from kavka.protocol.messages.k01_fetch import FetchResponse
+from kavka.protocol.messages.k66_list_transactions import (
+    ListTransactionsRequest,
+    ListTransactionsResponse,
+)
 from tests.drills import network
 from tests.support.zookeeper import needs_zookeeper
 
@@ -62,6 +66,17 @@ def test_a_turn_counts_the_records_that_were_stored(cluster: Cluster, workload: 
         while not records:
             records += driver.turn(0.05).outcome.records
         cluster.await_records(driver.topic, partitions, partitions + records)
+
+
+@pytest.mark.long
+@pytest.mark.java
+@pytest.mark.parametrize("row", ["transactions", "streams"])
+def test_a_transactional_load_reaches_its_consumer(cluster: Cluster, row: str) -> None:
+    with java_clients() as jvm, driving(ROWS[row], Target(cluster, jvm)) as driver:
+        assert driver.turn(1).outcome.records > 0
+    with Client(cluster.bootstrap) as client:
+        listed = client.call(ListTransactionsRequest(), ListTransactionsResponse, 0)
+    assert any(each.transactional_id.startswith(driver.topic) for each in listed.transaction_states)
 
 
 @pytest.mark.long
