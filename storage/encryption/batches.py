@@ -52,19 +52,22 @@ _FRONT: Final = Struct(f">qiib4x{_REST}s{KEY_ID_BYTES}s{RUN_BYTES}s{RUN_BYTES}s"
 def encrypt(parts: Iterable[Buffer], keys: Keyring, key: Key) -> list[Buffer]:
     """Encrypt the complete v2 batches in ``parts``, and return the buffers to write."""
     written: list[Buffer] = []
-    run, cipher = keys.run, key.ciphers[keys.run]
     for part in parts:
         view = memoryview(part)
         for position, size in _batches(view, _MAGIC):
-            offset, length, epoch, _, rest = _HEADER.unpack_from(view, position)
-            count = keys.new_count()
-            before = _BEFORE_CRC.pack(offset, length + OVERHEAD, epoch, ENCRYPTED)
-            behind = rest + key.id + run + count
-            records = view[position + HEADER_SIZE : position + size]
-            encrypted = cipher.encrypt(count, records, before + behind)
-            crc = crc32c(encrypted, crc32c(behind, CRC_OF_FORMAT))
-            written += (before + _CRC.pack(crc) + behind, encrypted)
+            batch = view[position : position + size]
+            written += _encrypt_batch(batch, key, keys.run, keys.new_count())
     return written
+
+
+def _encrypt_batch(batch: memoryview, key: Key, run: bytes, count: bytes) -> tuple[bytes, bytes]:
+    """Return a batch's new front and its encrypted records, for the nonce ``run + count``."""
+    offset, length, epoch, _, rest = _HEADER.unpack_from(batch)
+    before = _BEFORE_CRC.pack(offset, length + OVERHEAD, epoch, ENCRYPTED)
+    behind = rest + key.id + run + count
+    encrypted = key.ciphers[run].encrypt(count, batch[HEADER_SIZE:], before + behind)
+    crc = crc32c(encrypted, crc32c(behind, CRC_OF_FORMAT))
+    return before + _CRC.pack(crc) + behind, encrypted
 
 
 def crc_with_nonce_of(stored: Buffer, batch: Buffer, key: Key) -> int:
@@ -73,11 +76,8 @@ def crc_with_nonce_of(stored: Buffer, batch: Buffer, key: Key) -> int:
     That identifies a damaged batch. The ciphertext reuses a nonce, so it must not be stored.
     """
     *_, run, count = _FRONT.unpack_from(stored)
-    offset, length, epoch, _, rest = _HEADER.unpack_from(batch)
-    before = _BEFORE_CRC.pack(offset, length + OVERHEAD, epoch, ENCRYPTED)
-    behind = rest + key.id + run + count
-    encrypted = key.ciphers[run].encrypt(count, memoryview(batch)[HEADER_SIZE:], before + behind)
-    return crc32c(encrypted, crc32c(behind, CRC_OF_FORMAT))
+    front, _ = _encrypt_batch(memoryview(batch), key, run, count)
+    return int.from_bytes(front[_BEFORE_CRC.size : CRC_START])
 
 
 def decrypt(data: Buffer, keys: Keyring) -> bytes:
