@@ -114,26 +114,35 @@ class Restore:
 
     async def _exact_copy(self, segment: Segment, found: Damage) -> bytes:
         """Return a replica's batches that fill the range exactly, or nothing if all differ."""
-        first = max(found.base_offset, self._log.log_start_offset)
-        end = found.last_offset + 1
-        overhead = OVERHEAD if segment.has_file and segment.key_id else 0
-        is_size_known = found.size > 0 and found.reason != MISSING_END
         failures = []
         for peer in self._peers:
             try:
-                data = await self._read_exactly(peer, first, end, found.size, overhead)
+                data = await self._same_range(peer, segment, found)
             except NoIntactCopy as error:
                 failures.append(str(error))
                 continue
-            if data is not None and is_size_known:
-                self._exact[found] = peer, first, end
+            if data is not None:
                 return data if segment.has_file else b""  # without a file, only a rebuild helps
-        may_be_one_batch = is_size_known and segment.has_file
+        may_be_one_batch = _is_size_known(found) and segment.has_file
         if may_be_one_batch and (same := await self._same_batch(segment, found)):
             return same
         if len(failures) == len(self._peers):
             raise NoIntactCopy("; ".join(failures) or "no other replica is online")
         return b""
+
+    async def _same_range(self, peer: PeerReader, segment: Segment, found: Damage) -> bytes | None:
+        """Return a peer's batches of the range if they have its size, and remember that peer.
+
+        Raises NoIntactCopy if the peer cannot serve the range, even if its size is unknown.
+        """
+        first = max(found.base_offset, self._log.log_start_offset)
+        end = found.last_offset + 1
+        overhead = OVERHEAD if segment.has_file and segment.key_id else 0
+        data = await self._read_exactly(peer, first, end, found.size, overhead)
+        if data is None or not _is_size_known(found):
+            return None
+        self._exact[found] = peer, first, end
+        return data
 
     def _has_all_bytes(self, segment: Segment, found: Damage) -> bool:
         """Return whether a range is as large as before the damage, though the peers have more.
@@ -409,3 +418,7 @@ class Restore:
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))
         return copy.append_as_follower(data).size
+
+
+def _is_size_known(damage: Damage) -> bool:
+    return damage.size > 0 and damage.reason != MISSING_END
