@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.groups import GroupLag, lag
@@ -22,7 +23,8 @@ _READER_SHARE: Final = 0.5  # of the written bytes; leaves room for fetches arou
 _Key = tuple[str, TopicPartition]  # a group, and one of its partitions
 
 
-class _Position(NamedTuple):
+@dataclass(slots=True)
+class _Position:
     """A group's offset in a partition, and the leader's statistics in the same reading."""
 
     offset: int
@@ -83,7 +85,8 @@ class _Step(NamedTuple):
 class OvertakenSearch:
     """The comparison of each group's position in a partition with the last one that was searched.
 
-    A silent leader, or a few minutes without the group's offsets, thus only delays a finding.
+    A silent leader, or a few minutes without the group's offsets, thus only delays a finding. The
+    monitor's baseline cannot serve for that: it moves on even if a search fails.
     """
 
     def __init__(self, brokers: "AnyBroker") -> None:
@@ -93,17 +96,10 @@ class OvertakenSearch:
 
     async def find(self, before: Reading | None, now: Reading) -> list[str]:
         """Name the overtaken groups that are running. Raises KafkaError and BrokerUnavailable."""
-        self._searched = dict(_still_valid(self._searched, now))
+        self._forget_outdated(now)
         positions = _positions(now)
-        earlier_leaders = {} if before is None else leader_statistics(before)
+        steps = self._steps_to(positions, before)
         has_transactions = TRANSACTION_STATE_TOPIC in now.topics
-        steps: dict[_Key, _Step] = {}
-        for (group, tp), later in positions.items():
-            earlier = self._searched.get((group, tp))
-            if earlier is None and tp in earlier_leaders:  # the group's first commit
-                earlier = later._replace(leader=earlier_leaders[tp])
-            if earlier is not None:
-                steps[group, tp] = _Step(earlier, later)
         self._update_silent_readers(steps)
         passed: defaultdict[str, dict[TopicPartition, _Step]] = defaultdict(dict)
         for (group, tp), step in steps.items():
@@ -115,6 +111,29 @@ class OvertakenSearch:
         found = await self._running(passed) if passed else []
         self._searched |= positions
         return found
+
+    def _forget_outdated(self, now: Reading) -> None:
+        """Keep only the positions whose offset ``now`` confirms, and the recent ones."""
+        for (group, tp), position in list(self._searched.items()):
+            offset = now.groups.get(group, {}).get(tp)
+            is_deleted = offset is None and now.has_all_groups
+            if offset == position.offset:
+                position.at = now.at
+            elif is_deleted or now.at - position.at > _LOOK_BACK_SECONDS:
+                del self._searched[group, tp]
+
+    def _steps_to(
+        self, positions: Mapping[_Key, _Position], before: Reading | None
+    ) -> dict[_Key, _Step]:
+        earlier_leaders = {} if before is None else leader_statistics(before)
+        steps = {}
+        for (group, tp), later in positions.items():
+            earlier = self._searched.get((group, tp))
+            if earlier is None and tp in earlier_leaders:  # the group's first commit
+                earlier = replace(later, leader=earlier_leaders[tp])
+            if earlier is not None:
+                steps[group, tp] = _Step(earlier, later)
+        return steps
 
     def _update_silent_readers(self, steps: Mapping[_Key, _Step]) -> None:
         committing = Counter(tp for (_, tp), step in steps.items() if step.has_risen)
@@ -150,7 +169,7 @@ def _confirmed(steps: Mapping[TopicPartition, _Step], now: GroupLag) -> Iterator
     offsets = {(each.topic, each.partition): each.offset for each in now.partitions}
     for tp, step in steps.items():
         offset = offsets.get(tp)
-        is_still_passed = offset is not None and step.later._replace(offset=offset).is_below_start
+        is_still_passed = offset is not None and replace(step.later, offset=offset).is_below_start
         # A consumer that assigns its partitions itself is no member, but it commits.
         is_used = step.has_risen or tp in assigned
         if is_used and (is_still_passed or step.has_missed):
@@ -165,16 +184,3 @@ def _positions(reading: Reading) -> dict[_Key, _Position]:
         for tp, offset in reading.groups[group].items()
         if tp in leaders
     }
-
-
-def _still_valid(
-    positions: Mapping[_Key, _Position], now: Reading
-) -> Iterator[tuple[_Key, _Position]]:
-    """Yield the earlier positions whose offset ``now`` confirms, and the recent ones."""
-    for (group, tp), position in positions.items():
-        offset = now.groups.get(group, {}).get(tp)
-        is_deleted = offset is None and now.has_all_groups
-        if offset == position.offset:
-            yield (group, tp), position._replace(at=now.at)
-        elif not is_deleted and now.at - position.at <= _LOOK_BACK_SECONDS:
-            yield (group, tp), position

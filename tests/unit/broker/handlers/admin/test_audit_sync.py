@@ -27,7 +27,7 @@ class SlowDisk:
     def __init__(self):
         self.synced = b""
         self.directories = []
-        self.delay = lambda: time.sleep(0.1)
+        self.delay = lambda: time.sleep(0.1)  # lets a response overtake a sync that nobody awaits
 
     def sync_data(self, descriptor):
         content = os.pread(descriptor, 1 << 20, 0)
