@@ -289,9 +289,7 @@ class Connection(Pausable):
                     max_size = self.max_frame
                 stop = pos + 4 + size
                 if stop > end:
-                    # If the rest has arrived by now, the request shares this batch's writes.
-                    fits = not self.encrypted and stop <= len(view)
-                    if fits and (count := self._reader.read_more(end)):
+                    if count := self._read_rest(end, stop):
                         end += count
                         continue
                     break
@@ -318,10 +316,7 @@ class Connection(Pausable):
             if fast_path is not None and fast_path.taken:
                 fast_path.run()
             if pos < end and not self.closed:
-                if self._paused or end - pos < 4 or size + 4 <= len(view):
-                    self._reader.save(pos, end)
-                elif not self._reader.start_large(self._context.pool, size, pos, end):
-                    self._wait_for_memory()
+                self._keep_unhandled(pos, end, size)
         except Exception as error:
             self._fail(error)
             return
@@ -329,6 +324,27 @@ class Connection(Pausable):
             self.flush()
         elif writer.ready and not self.closed:
             self._send()  # the hot path saves a call
+
+    def _read_rest(self, end: int, stop: int) -> int:
+        """Read more of a request that will end at ``stop``, and return the number of new bytes.
+
+        If the rest has arrived by now, the request shares the writes of those before it.
+        """
+        if self.encrypted or stop > len(self._context.receive_buffer):
+            return 0
+        return self._reader.read_more(end)
+
+    def _keep_unhandled(self, pos: int, end: int, size: int) -> None:
+        """Move the input from ``pos`` to ``end`` out of the shared receive buffer.
+
+        ``size`` is the last size prefix that was checked.
+        """
+        awaits_body = not self._paused and end - pos >= 4
+        fits_buffer = size + 4 <= len(self._context.receive_buffer)
+        if fits_buffer or not awaits_body:
+            self._reader.save(pos, end)
+        elif not self._reader.start_large(self._context.pool, size, pos, end):
+            self._wait_for_memory()
 
     def _dispatch_large(self, frame: "LargeFrame") -> None:
         try:

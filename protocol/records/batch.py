@@ -148,7 +148,9 @@ class BatchHeader(NamedTuple):
 HeaderFields: TypeAlias = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 """The fields of a :class:`BatchHeader` as a plain tuple, which is much faster to build and read."""
 
-ATTRIBUTES: Final = 5  # indexes into HeaderFields
+BASE_OFFSET: Final = 0  # indexes into HeaderFields
+ATTRIBUTES: Final = 5
+LAST_OFFSET_DELTA: Final = 6
 RECORDS_COUNT: Final = 12
 
 header_fields: Final = _HEADER.unpack_from

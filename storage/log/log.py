@@ -17,7 +17,9 @@ from typing import Final, Protocol
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
+    BASE_OFFSET,
     CONTROL_MASK,
+    LAST_OFFSET_DELTA,
     LOG_OVERHEAD,
     TIMESTAMP_TYPE_MASK,
     BatchHeader,
@@ -392,12 +394,13 @@ class Log:
             return AppendInfo(offset, offset - 1, NO_TIMESTAMP, self.log_start_offset, 0)
         if self.config.encryption_enable and has_old_format(headers):
             return self._append_converted(data[:size])
-        first, _, _, _, _, _, delta, _, _, _, _, _, _ = headers[0]
+        first = headers[0][BASE_OFFSET]
+        last_of_first = first + headers[0][LAST_OFFSET_DELTA]
         last = end_offset - 1
         segment = self._segment_for(size, first, last, timestamp)
         parts = (data if size == len(data) else data[:size],)
         try:
-            written = segment.append(parts, size, first, first + delta, timestamp, timestamp_offset)
+            written = segment.append(parts, size, first, last_of_first, timestamp, timestamp_offset)
         except OSError as error:
             raise self.health.handle_error(error, "append to") from error
         producers = self.producers
