@@ -168,8 +168,9 @@ EXPECTED = {
         },
     ),
     "README.md": Expected("touch .venv/bin/kavka"),  # keeps broker/run from reinstalling offline
-    "README.md#a-managed-cluster": Expected(
-        f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed",
+    "README.md#a-managed-cluster": Expected(f"{KAFKA_TOOLS}echo {PASSWORD} >> .typed"),
+    "docs/instances.md#a-managed-instance": Expected(
+        f"echo {PASSWORD} >> .typed",
         by_hand={
             "kavka produce notes --value 'from the laptop'"
             " --context orders/java-client.properties": (
