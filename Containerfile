@@ -1,12 +1,6 @@
 # The base needs Debian's apt, and Python 3.11 or later in /usr/local.
 ARG BASE=docker.io/library/python:3.11-slim
 
-# Listing the dependencies in a stage of its own keeps them cached when the source changes.
-FROM $BASE AS requirements
-COPY pyproject.toml /
-RUN python -c 'import tomllib; p = tomllib.load(open("/pyproject.toml", "rb"))["project"]; \
-print(*p["dependencies"], *p["optional-dependencies"]["registry"], sep="\n")' > /requirements.txt
-
 FROM $BASE
 # Health checks that were written for Kafka's images call these programs.
 RUN apt-get update \
@@ -14,10 +8,12 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/*
 # Existing volumes belong to user 999. Apache's and Confluent's images call user 1000 appuser.
 RUN useradd --system --uid 999 kavka && useradd --uid 1000 appuser
-COPY --from=requirements /requirements.txt /tmp/
-RUN pip install --no-cache-dir -r /tmp/requirements.txt && rm /tmp/requirements.txt
+COPY image-requirements.txt /tmp/requirements.txt
+RUN pip install --no-cache-dir --no-deps -r /tmp/requirements.txt && rm /tmp/requirements.txt
 COPY . /src
+# The install without an index fails if a dependency is not pinned, or its pin does not fit.
 RUN pip install --no-cache-dir --no-deps /src && rm -r /src \
+    && pip install --no-cache-dir --no-index --quiet 'kavka[registry]' \
     && python -m kavka.cli.image.layout
 # Kubernetes can verify runAsNonRoot only for a numeric user.
 USER 999

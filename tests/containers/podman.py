@@ -23,6 +23,7 @@ from pathlib import Path
 from tests.drills.network import private_network
 from tests.platforms.environments import CONDA_FORGE
 from tests.support.broker_process import wait_for
+from tests.support.image import pinned_requirements
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 CACHE = Path.home() / ".cache" / "kavka-tests" / "containers"
@@ -137,11 +138,7 @@ def _debs(context: Path) -> Path:
 def _wheels() -> Path:
     """Download the wheels that the image and its build need."""
     file = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())
-    names = [
-        *file["build-system"]["requires"],
-        *file["project"]["dependencies"],
-        *file["project"]["optional-dependencies"]["registry"],
-    ]
+    names = [*file["build-system"]["requires"], *pinned_requirements()]
     pip = (sys.executable, "-m", "pip", "download", "--python-version=3.11", "--only-binary=:all:")
     return cached("wheels", names, lambda path: run(*pip, "--dest", path, *names))
 

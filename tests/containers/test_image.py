@@ -9,6 +9,7 @@ import pytest
 from tests.containers import clients
 from tests.containers.podman import IMAGE, podman, run
 from tests.support.broker_process import wait_for
+from tests.support.image import pinned_requirements
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("engine")]
 
@@ -38,6 +39,12 @@ def test_the_documented_container_serves_scripts_and_stops_cleanly():
     assert script("kafka-topics", "--create", "--topic", "a", check=False).returncode == 1
     podman("stop", "--time=120", "kavka")
     assert podman("inspect", "--format={{.State.ExitCode}}", "kavka") == "0"
+
+
+def test_the_image_has_exactly_the_pinned_packages():
+    freeze = ("pip", "freeze", "--no-cache-dir", "--exclude=kavka")
+    frozen = podman("run", "--rm", "--no-healthcheck", IMAGE, *freeze)
+    assert set(frozen.lower().replace("_", "-").splitlines()) == set(pinned_requirements())
 
 
 def test_the_documented_operations(tmp_path):

@@ -8,6 +8,7 @@ from pathlib import Path
 from zipfile import ZipFile
 
 import pytest
+from packaging.requirements import Requirement
 
 from tests import simulated_os
 from tests.platforms.environments import (
@@ -23,6 +24,7 @@ from tests.platforms.environments import (
     run,
 )
 from tests.platforms.wine import windows_environment
+from tests.support.image import pinned_requirements
 from tests.support.prerequisites import unavailable
 
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
@@ -115,6 +117,13 @@ def test_lowest_dependency_versions(wheel):
 def test_installation_needs_no_compiler(tags, version, wheel, tmp_path):
     target = [f"--python-version={version}", *(f"--platform={tag}" for tag in tags.split())]
     run(sys.executable, "-m", "pip", *INSTALL, *target, "--dry-run", "--target", tmp_path, wheel)
+
+
+def test_the_image_pins_an_allowed_version_of_every_dependency():
+    pins = dict(line.split("==") for line in pinned_requirements())
+    for dependency in map(Requirement, (*DEPENDENCIES, *REGISTRY_EXTRA)):
+        assert dependency.name in pins
+        assert pins[dependency.name] in dependency.specifier, dependency
 
 
 def test_the_workflow_covers_every_supported_python():

@@ -1,4 +1,4 @@
-"""The environment that the Containerfile gives to the broker."""
+"""The environment and the packages that the Containerfile gives to the broker."""
 
 import re
 import shlex
@@ -10,3 +10,9 @@ def image_environment() -> dict[str, str]:
     text = (Path(__file__).parents[2] / "Containerfile").read_text().replace("\\\n", " ")
     words = shlex.split(" ".join(re.findall(r"^ENV (.*)", text, re.MULTILINE)))
     return dict(word.split("=", 1) for word in words)
+
+
+def pinned_requirements() -> list[str]:
+    """Return the image's Python packages as ``name==version``."""
+    lines = (Path(__file__).parents[2] / "image-requirements.txt").read_text().splitlines()
+    return [line for line in lines if not line.startswith("#")]
