@@ -52,7 +52,10 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - run: echo "IMAGE=${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
-      - run: docker build --file Containerfile --tag "$IMAGE" .
+      - name: Build the image
+        run: |
+          docker build --file Containerfile --tag "$IMAGE" \
+            --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
       - run: sudo apt-get update && sudo apt-get install -y kcat
       - name: Produce and consume from outside the container
         timeout-minutes: 3
@@ -69,17 +72,27 @@ jobs:
           name: image-${{ matrix.architecture }}
           path: kavka-*-image-*.tar.gz
 
-  upgrade:
+  long:
+    name: ${{ matrix.part }}
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        # The last three include the kills and power losses of real processes.
+        part: [simulator, interruptions, blackouts, retention, upgrade, cluster, console, other]
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # for the tests of the previous release
-      - run: bash .ci/run --long --part=upgrade
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      # Without root, the tests that need namespaces or mounts would be skipped.
+      - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}
 
   release:
-    needs: [tests, explore, packages, image, upgrade]
+    needs: [tests, explore, long, packages, image]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -95,3 +108,53 @@ jobs:
           changelog="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md"
           gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag \
             --title "Kavka ${GITHUB_REF_NAME#v}" --notes "See the [changelog]($changelog)."
+
+  # These two jobs publish the tested artifacts. docs/contributing.md says how to switch them on.
+  publish-image:
+    if: vars.PUBLISH_IMAGE == 'true'
+    needs: release
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    permissions:
+      packages: write
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          pattern: image-*
+          merge-multiple: true
+      - env:
+          TOKEN: ${{ github.token }}
+        run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+      - name: Push both architectures under one name
+        run: |
+          version="${GITHUB_REF_NAME#v}"
+          name="${GITHUB_REPOSITORY,,}"
+          target="ghcr.io/$name"
+          images=()
+          for architecture in amd64 arm64; do
+            image="$target:$version-$architecture"
+            docker load --input "kavka-$version-image-$architecture.tar.gz"
+            docker tag "$name:$version" "$image"
+            docker push "$image"
+            images+=("$image")
+          done
+          tags=(--tag "$target:$version")
+          if [[ $version =~ ^[0-9.]+$ ]]; then # not a pre-release
+            tags+=(--tag "$target:latest")
+          fi
+          docker buildx imagetools create "${tags[@]}" "${images[@]}"
+
+  publish-packages:
+    if: vars.PUBLISH_PYPI == 'true'
+    needs: release
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    environment: pypi
+    permissions:
+      id-token: write # for trusted publishing
+    steps:
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages
+          path: dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
