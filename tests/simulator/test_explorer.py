@@ -1,16 +1,21 @@
 """The explorer's fixed seeds, the schedules that it has found, and its own parts."""
 
+from collections import Counter
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from kavka.broker.health.lost_records import LostRecords
 from kavka.protocol.topics import TopicPartition
 from tests.simulator.damage import segment_files
 from tests.simulator.explorer import features
 from tests.simulator.explorer.faults import Faults
+from tests.simulator.explorer.judge import Judge
 from tests.simulator.explorer.losses import LOSSES
+from tests.simulator.explorer.model import Position
 from tests.simulator.explorer.mutants import put_back
-from tests.simulator.explorer.run import ACTIONS, run
+from tests.simulator.explorer.run import ACTIONS, Run, run
 from tests.simulator.explorer.schedule import Schedule
 from tests.simulator.explorer.shrinking import shrink
 from tests.simulator.explorer.swarm import draw
@@ -58,6 +63,40 @@ def test_the_model_permits_only_the_losses_of_the_manual(
     monkeypatch.setattr(Faults, "start", start_without_records)
     result = run(standalone(topic_features, actions))
     assert result.promise == (None if may_lose else "lost record")
+
+
+def test_a_record_that_is_acknowledged_after_a_power_loss_is_promised():
+    text = "site standalone\ntopic a 1\nproduce a 1 0 1\nproduce a 1 1 0\ncut-power a 1 2 0"
+    started = Run(Schedule.parse(text), Counter())
+    started.inspect = partial(started.site.sleep, 10)  # an inspection promises all that it finds
+    started.play()
+    ledger = started.model.ledgers["a"]
+    retried = [w for w in ledger.writes.values() if w.sent_at <= ledger.exposed_at < w.stored_at]
+    assert retried
+    assert all(each.is_promised for each in retried)
+
+
+def test_an_earlier_alarm_does_not_excuse_a_silent_loss(monkeypatch):
+    inspect = Judge.inspect
+
+    def inspect_and_silence(judge):
+        inspect(judge)
+        LostRecords._report = lambda *_: None  # the observer restores it
+
+    monkeypatch.setattr(Judge, "inspect", inspect_and_silence)
+    schedule = standalone("", "produce cut-power inspect produce cut-power")
+    assert run(schedule).promise == "loss without an alarm"
+
+
+def test_only_offsets_from_before_a_loss_may_be_lowered():
+    position = Position()
+    position.begin(2, 0)
+    position.lower()
+    position.confirm(2, 0)
+    assert position.current == {0, 1, 2}
+    position.begin(5, 1)
+    position.confirm(5, 1)
+    assert position.current == {5}
 
 
 @pytest.mark.parametrize(

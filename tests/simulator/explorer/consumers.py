@@ -7,6 +7,7 @@ from random import Random
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k01_fetch as k01
 from kavka.protocol.messages import k23_offset_for_leader_epoch as k23
+from kavka.protocol.topics import TopicPartition
 from kavka.wire_client import BrokerClient
 from tests.simulator.blackouts.client import ShareConsumer, committed_batches
 from tests.simulator.explorer import rules
@@ -64,9 +65,17 @@ class Consumer(Process):
         found = await self.client.committed(ledger.name)
         if ledger.is_open and ledger.exposures == exposures:
             rules.check_nothing_skipped(ledger, found)
+            self._check_within_log(ledger, found)
         if ledger.is_open:
             rules.check_position(ledger, found, self.world.now)
         return found
+
+    def _check_within_log(self, ledger: Ledger, committed: int) -> None:
+        """Check that a group's offset would not skip the next records."""
+        leader = self.site.leader(ledger.name)
+        log = leader and leader.log(TopicPartition(ledger.name, 0))
+        if log and committed > log.log_end_offset and not ledger.may_have_stale_offset:
+            raise BrokenPromise(f"offset beyond the end: {committed} for {log}")
 
     async def _commit(self, ledger: Ledger, offset: int) -> None:
         began_at = self.world.now
@@ -74,7 +83,7 @@ class Consumer(Process):
         ledger.position.begin(offset, began_at)
         await self.client.commit(ledger.name, offset)
         self.world.note(f"committed {ledger.name}@{offset}")
-        ledger.position.confirm(offset, began_at, may_be_lowered=ledger.may_have_lowered_offsets)
+        ledger.position.confirm(offset, began_at)
 
     async def _validate(self, topic: str) -> int:
         """Return the offset up to which the leader has what this consumer has read."""
@@ -158,6 +167,7 @@ class Worker(Process):
         if ledger not in self._members:
             self._members[ledger] = _Member(self, ledger)
         member = self._members[ledger]
+        ledger.has_share_group = True
         has_worked = False
         with suppress(_TopicDeleted):
             await member.join()

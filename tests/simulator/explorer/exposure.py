@@ -41,7 +41,8 @@ class Replicas:
         self._failures: dict[int, _Failure] = {}
         self._written_back: dict[int, float] = defaultdict(lambda: NEVER)
         self._state: StateNode | None = None
-        self.may_elect_unclean = False
+        self.may_elect_unclean = False  # by the topic's config
+        self.has_unclean_request = False  # since the last inspection
         self.survives_one_failure = "min-isr-2" in site.features
 
     def fail(self, node: Node, loss: Loss) -> None:
@@ -64,7 +65,7 @@ class Replicas:
             return
         if before is not None and before != state:
             is_unclean = state.leader >= 0 and state.leader not in before.complete
-            if is_unclean and self.may_elect_unclean:
+            if is_unclean and (self.may_elect_unclean or self.has_unclean_request):
                 yield Exposure(Loss.ANYTHING)
             for number in set(state.isr) - {*before.complete, *before.last_known}:
                 self._written_back[number] = NEVER  # it may have a new copy

@@ -120,6 +120,32 @@ class Faults:
         self._ends.append(disarm)
         return False
 
+    def interrupt(self, node: Node, rng: Random) -> bool:
+        """Strike a broker, or the writer, right after a later write to the metadata store."""
+        faults = [self.kill, self.cut_power]
+        if not self.site.is_standalone:
+            faults += [self.pause, self.cut_zookeeper]
+        fault = rng.choice(faults)
+        writes_left = rng.randint(1, rng.choice((3, 8)))
+
+        def disarm() -> None:
+            self.site.zookeeper.on_write = lambda _: None
+
+        def count(writer: int) -> None:
+            nonlocal writes_left
+            writes_left -= 1
+            if writes_left == 0:
+                self.site.operator.call_soon(strike, rng.choice((node, self.site.nodes[writer])))
+
+        def strike(victim: Node) -> None:
+            if disarm in self._ends:
+                self.site.world.note(f"{fault.__name__} of broker {victim.broker_id}")
+                self.site.counts["step interrupt"] += fault(victim, rng)
+
+        self.site.zookeeper.on_write = count
+        self._ends.append(disarm)
+        return False
+
     def take_turns(self, node: Node, rng: Random) -> bool:
         """Kill the running brokers and start the others. If all are running, keep only one."""
         running = [each for each in self.site.nodes.values() if each.is_up]
@@ -143,6 +169,7 @@ class Faults:
 
     def fill_disk(self, node: Node, rng: Random) -> bool:
         node.fill_disk()
+        self.model.may_have_strays = True
         self._end_later(rng, node.free_disk)
         return True
 

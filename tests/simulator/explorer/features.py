@@ -5,6 +5,7 @@ from tests import encryption
 
 HOUR = 3600
 DAY = 24 * HOUR
+BRIEF_TOMBSTONE_RETENTION = 1
 
 STANDALONE, ONE_HOST, THREE_HOSTS = "standalone", "one-host", "three-hosts"
 SHAPES = {
@@ -42,12 +43,14 @@ SITE_FEATURES = {
     },
     "slow": {},  # latency spikes of disks and ZooKeeper
     "transactions-v2": {},
+    "few-keys": {},  # compaction leaves almost nothing
 }
 
 TOPIC_FEATURES = {
     "synced": {"flush.messages": "1"},
     "compacted": {"cleanup.policy": "compact"},
     "short-retention": {"retention.ms": str(HOUR * 1000)},
+    "brief-tombstones": {"delete.retention.ms": str(BRIEF_TOMBSTONE_RETENTION * 1000)},
     "encrypted": {"encryption.enable": "true"},
     "small-segments": {"segment.bytes": "1024"},
     "unclean-elections": {"unclean.leader.election.enable": "true"},
@@ -73,6 +76,7 @@ def features_in(config: TopicConfig) -> set[str]:
         "synced": config.flush_messages == 1,
         "compacted": config.compact,
         "short-retention": config.retention_ms == HOUR * 1000,
+        "brief-tombstones": config.delete_retention_ms == BRIEF_TOMBSTONE_RETENTION * 1000,
         "encrypted": config.encryption_enable,
         "small-segments": config.segment_bytes == 1024,
         "unclean-elections": config.unclean_leader_election_enable,

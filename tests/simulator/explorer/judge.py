@@ -19,7 +19,7 @@ from tests.simulator.explorer.consumers import Consumer, Worker
 from tests.simulator.explorer.features import features_in
 from tests.simulator.explorer.model import OFFSETS, BrokenPromise, Ledger, Model
 from tests.simulator.explorer.observer import Observer
-from tests.simulator.explorer.procedures import CHANGED_CONFIGS, Operator
+from tests.simulator.explorer.procedures import CHANGED_CONFIGS, CHANGED_VALUES, Operator
 from tests.simulator.explorer.process import ANY_REPLICA, Client, Process, fetch_request
 from tests.simulator.explorer.producers import CLEARTEXT, PIPELINE_GROUP, Producer, Transactor
 from tests.simulator.explorer.rules import Content
@@ -60,10 +60,10 @@ class Judge:
         contents = {ledger: self._read_replicas(ledger) for ledger in ledgers}
         for ledger, copies in contents.items():
             self._check_records(ledger, copies)
+            self._learn(ledger, copies)
             self._check_groups(ledger)
-            self._learn(ledger, copies[0])
-        for each in self.model.transactions:
-            each.finished_at = min(each.finished_at, self.world.now)
+        self.model.note_recovery()
+        self._observer.announced.clear()
 
     # -- recovery -------------------------------------------------------------------------------
 
@@ -88,11 +88,13 @@ class Judge:
             yield "a broker does not start"
         for topic in self.model.replicas:
             if (state := self.site.state(topic)) and state.wiped:  # as the manual advises
-                self.site.run(self._processes[Operator].elect_unclean(topic))
+                self.site.run(self._processes[Operator].force_leader(topic))
         for node in self.site.nodes.values():
             if not node.is_ready or node.process.broker.logs.directories.offline_reasons():
                 yield f"a disk of broker {node.broker_id} is offline"
-        yield from (each for each in agreement.differences(self.site) if "-stray" not in each)
+        for difference in agreement.differences(self.site):
+            if not (difference.endswith("-stray") and self.model.may_have_strays):
+                yield difference
         yield from self._busy_clients()
 
     def _write_to(self, ledger: Ledger) -> None:
@@ -119,10 +121,21 @@ class Judge:
 
     def _open_transactions(self) -> Iterator[str]:
         for topic in self.model.replicas:
-            if all(each.is_whole for each in self.model.transactions if topic in each.topics):
-                for number, log in self._logs(topic).items():
-                    if log.last_stable_offset < log.high_watermark:
-                        yield f"{topic}@{log.last_stable_offset} on broker {number}"
+            for number, log in self._logs(topic).items():
+                if log.last_stable_offset < log.high_watermark and not self._may_hang(topic, log):
+                    yield f"{topic}@{log.last_stable_offset} on broker {number}"
+
+    def _may_hang(self, topic: str, log: Log) -> bool:
+        """Return whether a failure may have broken the log's oldest open transaction."""
+        suspects = [each for each in self.model.transactions if topic in each.topics]
+        start = log.last_stable_offset
+        if topic in self.model.ledgers and start > log.log_start_offset:
+            suspects = [
+                each.transaction
+                for each in self.model.ledgers[topic].writes.values()
+                if each.transaction and (each.offset is None or each.offset >= start)
+            ]
+        return not all(each.is_whole for each in suspects)
 
     def _wrong_configs(self) -> Iterator[str]:
         for ledger in self.model.ledgers.values():
@@ -131,7 +144,8 @@ class Judge:
                     yield f"{ledger.name} is {sorted(found)} on broker {number}"
                 for name in CHANGED_CONFIGS:
                     value = str(getattr(log.config, name.replace(".", "_")))
-                    is_expected = value == ledger.configs.get(name, value)
+                    override = value if int(value) in CHANGED_VALUES else None
+                    is_expected = override == ledger.configs.get(name)
                     if not is_expected and (name, value) not in ledger.unconfirmed_configs:
                         yield f"{ledger.name} has {name}={value} on broker {number}"
 
@@ -182,10 +196,11 @@ class Judge:
         logs = self._logs(ledger.name)
         start = max(log.log_start_offset for log in logs.values())
         if all(each.hangs_from == inf for each in copies):
-            values = [rules.latest_values(ledger, each, start) for each in copies]
+            ignored = self._keys_that_may_differ(ledger)
+            values = [rules.latest_values(ledger, each, start, ignored) for each in copies]
             if any(each != values[0] for each in values):
                 raise BrokenPromise(f"replicas differ: {ledger.name} has {values} on {[*logs]}")
-        if ledger.is_compacted and not ledger.exposures:
+        if not ledger.exposures:
             epochs = {number: _epoch_starts(log, start) for number, log in logs.items()}
             if len(set(epochs.values())) > 1:
                 raise BrokenPromise(f"leader epochs differ: {ledger.name} has {epochs}")
@@ -195,18 +210,31 @@ class Judge:
                 if any(CLEARTEXT in each.content() for each in files):
                     raise BrokenPromise(f"unencrypted record: {ledger.name} on broker {number}")
 
-    def _learn(self, ledger: Ledger, content: Content) -> None:
+    def _keys_that_may_differ(self, ledger: Ledger) -> set[bytes]:
+        """Return the keys under the limit in ``failures.md``, "After an unclean election"."""
+        if self._observer.gap_copied_at.get(ledger.name, inf) > ledger.exposed_at:
+            return set()
+        return {each.key for each in ledger.writes.values() if each.may_be_lost}
+
+    def _learn(self, ledger: Ledger, copies: list[Content]) -> None:
         """Promise the records that all replicas have now, whatever was known of them before."""
-        for write, offset in content.offsets.items():
+        common = {
+            write: offset
+            for write, offset in copies[0].offsets.items()
+            if all(write in each.offsets for each in copies)
+        }
+        for write, offset in common.items():
             if write.may_be_lost or write.offset is None:
                 write.may_be_lost = False
                 write.offset = offset
                 write.stored_at = self.world.now
         for write in ledger.writes.values():
+            if write not in common:
+                write.missed_at = min(write.missed_at, self.world.now)
             if write.may_be_lost and write.offset is not None:
                 self.site.counts["verdict absent after a permitted loss"] += 1
             elif write.is_promised:
-                fate = "kept" if write in content.offsets else "deleted by a policy or request"
+                fate = "kept" if write in common else "deleted by a policy or request"
                 self.site.counts[f"verdict {fate}"] += 1
 
     # -- groups ---------------------------------------------------------------------------------
@@ -222,7 +250,7 @@ class Judge:
             rules.check_transactional_position(ledger, found, self.world.now)
         if self.site.counts["step consume"]:
             self._until("consumer skipped", partial(self._unconsumed, ledger))
-        if ledger.delivered and not ledger.share_group_may_skip:
+        if ledger.has_share_group and not ledger.share_group_may_skip:
             self._until("share group skipped", partial(self._undelivered, ledger))
 
     def _due(self, ledger: Ledger) -> list:
@@ -232,6 +260,7 @@ class Judge:
             write
             for write, offset in content.offsets.items()
             if offset < content.hangs_from
+            and not write.may_be_lost
             and (write.transaction is None or write.transaction.is_whole)
             and not rules.may_be_deleted(ledger, write, offset, content, self.world.now)
         ]

@@ -10,8 +10,8 @@ from math import inf
 from kavka.protocol.topics import GROUP_METADATA_TOPIC as OFFSETS
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC as SHARE_STATE
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC as TRANSACTIONS
-from tests.simulator.explorer.exposure import Exposure, Loss, Replicas
-from tests.simulator.explorer.features import DAY, HOUR, topic_configs
+from tests.simulator.explorer.exposure import NEVER, Exposure, Loss, Replicas
+from tests.simulator.explorer.features import BRIEF_TOMBSTONE_RETENTION, DAY, HOUR, topic_configs
 from tests.simulator.explorer.schedule import Topic
 from tests.simulator.explorer.site import Site
 from tests.simulator.node import Node
@@ -52,6 +52,7 @@ class Write:
     may_be_lost: bool = False
     offset: int | None = None  # once it was acknowledged or read
     stored_at: float = inf
+    missed_at: float = inf  # when an inspection first found it absent
 
     def may_be_duplicated(self, now: float) -> bool:
         """Return whether its retries have outlasted ``producer.id.expiration.ms``."""
@@ -81,25 +82,36 @@ class Position:
         self._all = {NO_OFFSET}
         self._synced_at = inf
         self._loss = Loss.NONE  # since the latest commit began
+        self._may_be_lowered = False  # likewise
 
     def begin(self, offset: int, now: float) -> None:
         self.expire(now)
         self.unconfirmed.add(offset)
         self._all.add(offset)
         self._loss = Loss.NONE
+        self._may_be_lowered = False
         self.committed_at = min(self.committed_at, now)
 
-    def confirm(self, offset: int, began_at: float, *, may_be_lowered: bool) -> None:
+    def confirm(self, offset: int, began_at: float) -> None:
         self.unconfirmed.discard(offset)
         earlier = (self.current | self.unconfirmed) - {NO_OFFSET}
         is_first_or_rewind = all(offset < each for each in earlier)
-        if is_first_or_rewind and not may_be_lowered:
+        if is_first_or_rewind:
             self._since_sync = set()
             self._synced_at = began_at
         self._since_sync.add(offset)
         self.current = {offset}
         self.committed_at = began_at
         self.fall_back(self._loss)
+        if self._may_be_lowered:
+            self.lower()
+
+    def lower(self) -> None:
+        """Allow for a broker that lowers the offset to the end of a shortened log."""
+        self._may_be_lowered = True
+        lower_offsets = range(max(self.current | self.unconfirmed))
+        for offsets in (self.current, self._since_sync, self._all):
+            offsets.update(lower_offsets)
 
     def fall_back(self, loss: Loss) -> None:
         self._loss = max(self._loss, loss)
@@ -126,12 +138,16 @@ class Ledger:
         self.retention = inf if self.is_compacted else DEFAULT_RETENTION
         if "short-retention" in topic.features:
             self.retention = HOUR
+        self.tombstone_retention = TOMBSTONE_RETENTION
+        if "brief-tombstones" in topic.features:
+            self.tombstone_retention = BRIEF_TOMBSTONE_RETENTION
         self.configs = topic_configs(topic.features, topic.replicas)
         self.unconfirmed_configs: set[tuple[str, str]] = set()
         self.is_open = False  # it exists, and no deletion was requested
         self.writes: dict[int, Write] = {}  # by serial
         self.deleted_before = 0
         self.exposures = 0  # those that may have taken records
+        self.exposed_at = NEVER
         # the consumer group
         self.position = Position()
         self.last_commit_at = 0.0
@@ -144,6 +160,7 @@ class Ledger:
         self.unconfirmed_transactional_offsets: set[int] = set()
         self.late_transactional_offsets: set[int] = set()  # sent for a deleted namesake
         # the share group
+        self.has_share_group = False
         self.delivered: set[bytes] = set()
         self.accepted: set[bytes] = set()
         self.share_exposures = 0
@@ -159,6 +176,7 @@ class Model:
         self.transactions: list[Transaction] = []
         self.producer_ids: set[int] = set()
         self.producer_epochs: set[tuple[int, int]] = set()  # of initializations, with the id
+        self.may_have_strays = False  # after a fault of a disk, or a loss of records
         self.serials = itertools.count()
         self.replicas = {
             name: Replicas(site, name) for name in (OFFSETS, TRANSACTIONS, SHARE_STATE)
@@ -184,6 +202,7 @@ class Model:
         return ledger
 
     def fail(self, node: Node, loss: Loss) -> None:
+        self.may_have_strays = True
         for each in self.replicas.values():
             each.fail(node, loss)
         self.update()
@@ -191,6 +210,13 @@ class Model:
     def write_back(self) -> None:
         for each in self.replicas.values():
             each.write_back()
+
+    def note_recovery(self) -> None:
+        """Note that an inspection has found all requests and transactions finished."""
+        for transaction in self.transactions:
+            transaction.finished_at = min(transaction.finished_at, self.site.world.now)
+        for replicas in self.replicas.values():
+            replicas.has_unclean_request = False
 
     def update(self) -> None:
         for topic, replicas in self.replicas.items():
@@ -200,6 +226,7 @@ class Model:
     def expose(self, topic: str, exposure: Exposure) -> None:
         """Give up the promises that the guarantees do not make for this failure."""
         loss, safe_until = exposure
+        self.may_have_strays = True
         if topic == TRANSACTIONS and loss is Loss.ANYTHING:
             self.producer_epochs = set()
         for each in self.transactions:
@@ -211,6 +238,8 @@ class Model:
             loses_records = topic == ledger.name and (loss is Loss.ANYTHING or not ledger.is_synced)
             if loses_records:
                 self._expose_records(ledger, exposure)
+            if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
+                ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
                 ledger.accepted.clear()
                 ledger.share_exposures += 1
@@ -218,6 +247,7 @@ class Model:
 
     def _expose_records(self, ledger: Ledger, exposure: Exposure) -> None:
         ledger.exposures += 1
+        ledger.exposed_at = self.site.world.now
         for each in ledger.writes.values():
             each.may_be_lost |= each.stored_at > exposure.safe_until
         ledger.may_have_lowered_offsets = self.site.is_standalone

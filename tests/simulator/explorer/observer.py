@@ -6,6 +6,7 @@ from functools import partial
 from unittest import mock
 
 from kavka.broker.health.lost_records import LostRecords
+from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.repairer import Repairer
@@ -41,7 +42,8 @@ class Observer:
         self._site = site
         self._histories: dict[tuple[TopicPartition, int], tuple] = {}  # by leader epoch
         self.damaged: set[tuple[Node, str]] = set()
-        self.announced: set[str] = set()  # topics that an alarm about lost records has named
+        self.announced: set[str] = set()  # topics in alarms of lost records, since the inspection
+        self.gap_copied_at: dict[str, float] = {}  # when a replica first fetched compacted records
 
     @contextmanager
     def watching(self) -> Iterator[None]:
@@ -51,6 +53,7 @@ class Observer:
             stack.enter_context(_tap(Log, "found_damage", self._check_damage))
             stack.enter_context(_tap(LostRecords, "_report", self._note_alarm))
             stack.enter_context(_tap(Partition, "become_leader", self._check_epoch))
+            stack.enter_context(_tap(Log, "append_as_follower", self._note_gaps))
             yield
 
     def note_rollback(self, topics: Iterable[str]) -> None:
@@ -64,6 +67,14 @@ class Observer:
         history = (partition.topic_id, partition.node_id, losses)
         if self._histories.setdefault((partition.topic_partition, epoch), history) != history:
             self._site.world.violation(f"reused epoch: {epoch} of {partition.topic_partition}")
+
+    def _note_gaps(self, log: Log, records: bytes, *_: object) -> None:
+        end = log.log_end_offset
+        for position, _size, _magic in iter_batches(records):
+            header = read_header(records, position)
+            if header.next_offset - end > header.records_count:
+                self.gap_copied_at.setdefault(log.topic_partition.topic, self._site.world.now)
+            end = header.next_offset
 
     def _note_alarm(self, _: LostRecords, partitions: Iterable[TopicPartition]) -> None:
         self.announced.update(each.topic for each in partitions)

@@ -21,6 +21,7 @@ from tests.simulator.explorer.process import LATEST, Process
 from tests.simulator.explorer.schedule import Topic
 
 CHANGED_CONFIGS = ("max.message.bytes", "segment.index.bytes")
+CHANGED_VALUES = range(2 << 20, 3 << 20)  # which include no default
 _TIMEOUT_MS = 2500
 
 
@@ -61,7 +62,7 @@ class Operator(Process):
         """Change two configs at the same time."""
 
         async def change(name: str) -> bool:
-            value = str(rng.randrange(1 << 20, 1 << 21))
+            value = str(rng.choice(CHANGED_VALUES))
             resource = k44.AlterConfigsResource(
                 resource_type=TOPIC_RESOURCE,
                 resource_name=ledger.name,
@@ -124,9 +125,13 @@ class Operator(Process):
     async def elect(self, ledger: Ledger, rng: Random) -> bool:
         return await self._attempt(_election(ledger.name, ElectionType.PREFERRED), 2)
 
-    async def elect_unclean(self, topic: str) -> None:
-        self.model.replicas[topic].may_elect_unclean = True
-        await self._attempt(_election(topic, ElectionType.UNCLEAN), 2)
+    async def elect_unclean(self, ledger: Ledger, rng: Random) -> bool:
+        return await self.force_leader(ledger.name)
+
+    async def force_leader(self, topic: str) -> bool:
+        """Request an unclean election, also for an internal topic."""
+        self.model.replicas[topic].has_unclean_request = True
+        return await self._attempt(_election(topic, ElectionType.UNCLEAN), 2)
 
 
 def _reassignment(topic: str, replicas: list[int] | None) -> object:

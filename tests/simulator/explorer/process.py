@@ -19,6 +19,7 @@ from tests.simulator.world import START_MS
 CONSUMER, ANY_REPLICA = -1, -2  # replica ids
 EARLIEST, LATEST = -2, -1
 _CLIENT_MACHINE = 1001
+_INEXCUSABLE = (ErrorCode.CORRUPT_MESSAGE, ErrorCode.INVALID_RECORD, ErrorCode.INVALID_REQUEST)
 
 
 class Client(client.Client):
@@ -26,11 +27,15 @@ class Client(client.Client):
 
     pause = 0.2
     retriable = (*client.Client.retriable, ErrorCode.KAFKA_STORAGE_ERROR)
+    attempted_at = 0.0  # when it last chose a leader for a request
 
     async def connect(self, topic: str | None) -> BrokerClient:
-        if topic is not None:
-            return await super().connect(topic)
-        return await self.site.network.connect(self.any_broker(), 3.0)
+        if topic is None:
+            return await self.site.network.connect(self.any_broker(), 3.0)
+        while self.site.leader(topic) is None:
+            await asyncio.sleep(self.pause)
+        self.attempted_at = self.site.world.now
+        return await super().connect(topic)
 
     def any_broker(self) -> int:
         return self.site.world.random.choice([*self.site.nodes])
@@ -102,6 +107,8 @@ class Process:
             try:
                 await job()
             except KafkaError as error:
+                if error.code in _INEXCUSABLE:
+                    self.world.violation(f"unexpected error: {self.loop.name} got {error}")
                 self.world.note(f"{self.loop.name} starts over after {error.code.name}")
                 self.site.counts[f"error {error.code.name} of {self.loop.name}"] += 1
                 self.forget()

@@ -7,7 +7,6 @@ from kavka.protocol.records.batch import Record
 from tests.simulator.explorer.model import (
     NO_OFFSET,
     OFFSET_RETENTION,
-    TOMBSTONE_RETENTION,
     BrokenPromise,
     Ledger,
     Write,
@@ -63,9 +62,8 @@ def check_no_loss(ledger: Ledger, content: Content, now: float) -> None:
     """Check that not even a permitted loss has happened, for a topic that no alarm has named."""
     for write in ledger.writes.values():
         is_acknowledged = write.offset is not None and write.transaction is None
-        is_missing = (
-            is_acknowledged and write.sent_at > ledger.since and write not in content.offsets
-        )
+        is_expected = is_acknowledged and write.sent_at > ledger.since and write.missed_at == inf
+        is_missing = is_expected and write not in content.offsets
         if is_missing and not may_be_deleted(ledger, write, write.offset, content, now):
             raise BrokenPromise(f"loss without an alarm: {ledger.name} lacks {write}")
 
@@ -81,8 +79,10 @@ def may_be_deleted(ledger: Ledger, write: Write, offset: int, content: Content, 
             continue
         if content.offsets.get(other, -1) > offset:
             return True
-        is_old_tombstone = other.value is None and now - other.sent_at >= TOMBSTONE_RETENTION
-        if is_old_tombstone and (other.offset is None or other.offset >= offset):
+        is_old_tombstone = other.value is None and now - other.sent_at >= ledger.tombstone_retention
+        was_gone_before = other.missed_at <= write.sent_at
+        may_be_later = other.offset is None or other.offset >= offset
+        if is_old_tombstone and may_be_later and not was_gone_before:
             return True
     return False
 
@@ -93,12 +93,14 @@ def _check_not_revived(ledger: Ledger, removed: Write, content: Content) -> None
         raise BrokenPromise(f"revived key: {ledger.name} has {remaining} instead of {removed}")
 
 
-def latest_values(ledger: Ledger, content: Content, start: int) -> dict[object, int]:
+def latest_values(
+    ledger: Ledger, content: Content, start: int, ignored_keys: set[bytes]
+) -> dict[object, int]:
     """Return what replicas must agree on from offset ``start``, although each compacts alone."""
     latest = {
         each.key if ledger.is_compacted else offset: each
         for each, offset in content.offsets.items()
-        if offset >= start
+        if offset >= start and each.key not in ignored_keys
     }
     return {key: each.serial for key, each in latest.items() if each.value is not None}
 
@@ -129,10 +131,11 @@ def check_transactional_position(ledger: Ledger, found: int, now: float) -> None
         if now - sent_at >= OFFSET_RETENTION:
             allowed.add(NO_OFFSET)
     allowed |= ledger.late_transactional_offsets
+    if ledger.may_have_lowered_offsets:
+        allowed.update(range(max(allowed)))
     _check_offset(ledger, found, allowed, "wrong offset of a transaction")
 
 
 def _check_offset(ledger: Ledger, found: int, allowed: set[int], promise: str) -> None:
-    is_lowered = ledger.may_have_lowered_offsets and 0 <= found < max(allowed)
-    if found not in allowed and not is_lowered:
+    if found not in allowed:
         raise BrokenPromise(f"{promise}: {ledger.name} has {found}, and none of {sorted(allowed)}")

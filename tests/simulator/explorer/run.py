@@ -40,6 +40,7 @@ class Run:
         self.observer = Observer(self.site)
         self.processes = {kind: kind(self.model) for kind in (*APPLICATIONS, Operator)}
         self.judge = Judge(self.model, self.processes, self.observer)
+        self._uses: Counter[int] = Counter()  # of each step's number
 
     def play(self) -> None:
         self.site.run(self._prepare())
@@ -69,7 +70,9 @@ class Run:
         action = ACTIONS[step.action]
         node = self.site.node(step.broker, step.topic)
         rng = Random(f"{step.action} {step.number}")
-        world.random.seed(step.number)
+        # A repeated seed would give two brokers the same random ids and file names.
+        world.random.seed(step.number + (self._uses[step.number] << 32))
+        self._uses[step.number] += 1
         world.note(f"STEP {step.action} topic={step.topic} broker={node.broker_id}")
         if process := self.processes.get(action.actor):
             process.submit(partial(self._work, process, step, rng))
@@ -146,7 +149,19 @@ class Run:
         self.faults.skip(0)
         node.start()
         self.site.wait_until_ready()
+        if rng.random() < 0.5:
+            self._disturb_repair(topic, node, rng)
         return self.inspect()
+
+    def _disturb_repair(self, topic: str, damaged: Node, rng: Random) -> None:
+        """Add a fault that leaves the intact copy on its disk."""
+        faults = self.faults
+        fault = rng.choice((faults.kill, faults.stop, faults.fill_disk, faults.reset_connections))
+        self.site.sleep(rng.choice((0.05, 1.0)) * rng.random())
+        victim = rng.choice((damaged, self.site.node("leader", topic)))
+        self.site.world.note(f"{fault.__name__} of broker {victim.broker_id}")
+        self.site.counts["event fault after damage"] += fault(victim, rng)
+        self.site.sleep(1)
 
     def _inner_segments(self, topic: str, node: Node) -> list[Segment]:
         log = node.log(TopicPartition(topic, 0))
@@ -183,6 +198,7 @@ ACTIONS = {
     "cancel-move": Action(Operator, Operator.cancel_move, 1, _CLUSTERS),
     "abandon-move": Action(Operator, Operator.abandon_move, 1, _CLUSTERS),
     "elect": Action(Operator, Operator.elect, 1, _CLUSTERS),
+    "elect-unclean": Action(Operator, Operator.elect_unclean, 1, _CLUSTERS),
     "restore": Action(Run, Run.restore, 2),
     "kill": Action(Faults, Faults.kill, 5),
     "stop": Action(Faults, Faults.stop),
@@ -190,6 +206,7 @@ ACTIONS = {
     "cut-power": Action(Faults, Faults.cut_power, 4),
     "black-out": Action(Faults, Faults.black_out),
     "crash-later": Action(Faults, Faults.crash_later, 3),
+    "interrupt": Action(Faults, Faults.interrupt),
     "take-turns": Action(Faults, Faults.take_turns, 3, _CLUSTERS),
     "strand": Action(Faults, Faults.strand, 3, (THREE_HOSTS,)),
     "fill-disk": Action(Faults, Faults.fill_disk),
