@@ -241,70 +241,103 @@ def _read(
     The caller may pass ``partition`` if it has already authorized and resolved the entry.
     """
     read = PartitionRead(entry, partition)
-    replica_id, selector = options.replica_id, options.selector
+    replica_id, offset = options.replica_id, entry.fetch_offset
     try:
         if partition is None:
             if broker.authorizer is not None:
                 _authorize(broker, options.request, replica_id, entry)
             partition = read.partition = _resolve(broker, entry)
-        if selector is not None and replica_id == CONSUMER_REPLICA_ID and not partition.is_leader:
-            partition.require_follower(entry.current_leader_epoch)
-        elif replica_id == DEBUGGING_REPLICA_ID:
-            partition.require_epoch(entry.current_leader_epoch)
-        else:
-            partition.require_leader(entry.current_leader_epoch)
-            if replica_id >= 0:
-                partition.require_replica(replica_id, entry.current_leader_epoch)
-        log = partition.log
-        offset = entry.fetch_offset
-        if offset < log.log_start_offset:
-            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
-        if entry.last_fetched_epoch >= 0:
-            read.diverging_epoch = _divergence(partition, entry.last_fetched_epoch, offset)
-        bound = partition.fetch_bound(replica_id, options.isolation_level)
+        read.diverging_epoch = check_entry(entry, partition, options)
         if read.diverging_epoch is None:
-            if offset > log.log_end_offset:
-                raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
             if update_follower:
                 broker.replicas.follower_fetched(
                     partition, replica_id, offset, entry.log_start_offset
                 )
-            if selector is not None:
+            if options.selector is not None:
                 _apply_selector(read, partition, options)
-            if (
-                offset < bound
-                and read.preferred_replica < 0
-                and not (
-                    replica_id >= 0
-                    and is_throttled(broker.replicas.leader_throttle, partition, replica_id)
-                )
-            ):
-                _read_records(read, log, options, bound, result)
-                if isinstance(read.records, FetchSlice) and (
-                    replica_id == DEBUGGING_REPLICA_ID  # a repair
-                    or broker.logs.scrubber.must_verify(log, read.records)
-                ):
-                    result.unverified += (read,)
-                if options.is_repair:
-                    partition.repair.note_served(broker.clock.monotonic())
-                if replica_id != CONSUMER_REPLICA_ID and options.isolation_level != READ_COMMITTED:
-                    _describe_compaction(read, partition, replica_id, result)
-        read.high_watermark = log.high_watermark
-        read.last_stable_offset = log.last_stable_offset
-        read.log_start_offset = log.log_start_offset if replica_id < 0 else log.deleted_before
-        if replica_id >= 0 and has_stale_log_start(entry, log):
-            read.urgent = True
-        if options.isolation_level == READ_COMMITTED and read.aborted is None:
-            read.aborted = NO_ABORTED
+            if read.preferred_replica < 0:
+                _serve_records(broker, read, partition, options, result)
     except KafkaError as error:
-        failed = PartitionRead(entry, read.partition)
-        failed.error = error_for(error.code, read.partition, options)
-        if replica_id >= 0 and read.partition and error.code is ErrorCode.OFFSET_OUT_OF_RANGE:
-            log = read.partition.log
-            if log.deleted_before < log.log_start_offset:
-                failed.log_start_offset = log.deleted_before
-        return failed
+        return _failed_read(entry, partition, error.code, options)
+    log = partition.log
+    read.high_watermark = log.high_watermark
+    read.last_stable_offset = log.last_stable_offset
+    if replica_id < 0:
+        read.log_start_offset = log.log_start_offset
+    else:
+        read.log_start_offset = log.deleted_before
+        read.urgent |= has_stale_log_start(entry, log)
+    if options.isolation_level == READ_COMMITTED and read.aborted is None:
+        read.aborted = NO_ABORTED
     return read
+
+
+def check_entry(
+    entry: FetchPartition, partition: Partition, options: FetchOptions
+) -> tuple[int, int] | None:
+    """Raise KafkaError unless this replica may serve the client at its leader epoch and offset.
+
+    Return the epoch and end offset at which the client's log diverges, or None.
+    """
+    replica_id, epoch = options.replica_id, entry.current_leader_epoch
+    may_use_follower = options.selector is not None and replica_id == CONSUMER_REPLICA_ID
+    if may_use_follower and not partition.is_leader:
+        partition.require_follower(epoch)
+    elif replica_id == DEBUGGING_REPLICA_ID:
+        partition.require_epoch(epoch)
+    else:
+        partition.require_leader(epoch)
+        if replica_id >= 0:
+            partition.require_replica(replica_id, epoch)
+    log, offset = partition.log, entry.fetch_offset
+    if offset < log.log_start_offset:
+        raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+    if entry.last_fetched_epoch >= 0:
+        divergence = _divergence(partition, entry.last_fetched_epoch, offset)
+        if divergence is not None:
+            return divergence
+    if offset > log.log_end_offset:
+        raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE)
+    return None
+
+
+def _serve_records(
+    broker: FetchServices,
+    read: PartitionRead,
+    partition: Partition,
+    options: FetchOptions,
+    result: FetchResult,
+) -> None:
+    """Add the records that the client may have now to ``read``, and note if they need verifying."""
+    log, replica_id = partition.log, options.replica_id
+    bound = partition.fetch_bound(replica_id, options.isolation_level)
+    if read.entry.fetch_offset >= bound:
+        return
+    if replica_id >= 0 and is_throttled(broker.replicas.leader_throttle, partition, replica_id):
+        return
+    _read_records(read, log, options, bound, result)
+    if isinstance(read.records, FetchSlice) and (
+        replica_id == DEBUGGING_REPLICA_ID  # a repair
+        or broker.logs.scrubber.must_verify(log, read.records)
+    ):
+        result.unverified += (read,)
+    if options.is_repair:
+        partition.repair.note_served(broker.clock.monotonic())
+    if replica_id != CONSUMER_REPLICA_ID and options.isolation_level != READ_COMMITTED:
+        _describe_compaction(read, partition, replica_id, result)
+
+
+def _failed_read(
+    entry: FetchPartition, partition: Partition | None, code: ErrorCode, options: FetchOptions
+) -> PartitionRead:
+    """Return the read of a partition that has an error."""
+    failed = PartitionRead(entry, partition)
+    failed.error = error_for(code, partition, options)
+    if options.replica_id >= 0 and partition and code is ErrorCode.OFFSET_OUT_OF_RANGE:
+        log = partition.log
+        if log.deleted_before < log.log_start_offset:
+            failed.log_start_offset = log.deleted_before
+    return failed
 
 
 def _describe_compaction(
