@@ -210,7 +210,7 @@ def _read_recent(
             offset, limit if limit < entry.max_bytes else entry.max_bytes, bound
         )
         if records is None or (
-            options.isolation_level == READ_COMMITTED and has_recent_aborts(log)
+            options.isolation_level == READ_COMMITTED and has_recent_aborts(log, offset)
         ):
             return None
     read = PartitionRead(entry, partition)

@@ -31,13 +31,13 @@ def legacy_offsets_before(log: Log, timestamp: int, max_offsets: int) -> list[in
     return offsets[::-1][:max_offsets]
 
 
-def has_recent_aborts(log: Log) -> bool:
-    """Return whether the active segment has aborted transactions.
+def has_recent_aborts(log: Log, offset: int) -> bool:
+    """Return whether the active segment has an abort marker at or past ``offset``.
 
     Also returns True if the segment's transaction index cannot be read.
     """
     try:
-        return not log.files.active.txn_index.is_empty
+        return log.files.active.txn_index.reaches(offset)
     except OSError:
         return True
 
@@ -58,7 +58,7 @@ def aborted_transactions(log: Log, offset: int, fetch_slice: FetchSlice) -> list
             for each in segment.damage:
                 if 0 <= each.unreplayed_from < each.base_offset and offset < each.base_offset:
                     _end_before(log, fetch_slice, each.unreplayed_from, segment.error_at(each))
-        if fetch_slice.empty or all(segment.txn_index.is_empty for segment in reaching):
+        if fetch_slice.empty or not any(segment.txn_index.reaches(offset) for segment in reaching):
             return []
         upper_bound = log.log_end_offset
         # The slice comes from a later segment if compaction removed the rest of the first.

@@ -92,6 +92,17 @@ class TransactionIndex:
         """Whether the segment has no aborted transactions."""
         return not self._load()
 
+    def reaches(self, offset: int) -> bool:
+        """Return whether an abort marker is at or past ``offset``.
+
+        A transaction's records precede its marker, so no other abort concerns a read from there.
+        """
+        data = self._load()
+        if not data:
+            return False
+        last_offset: int = _OFFSET.unpack_from(data, _LAST_OFFSET_AT - _ENTRY.size)[0]
+        return last_offset >= offset
+
     def collect(self, fetch_offset: int, upper_bound_offset: int) -> AbortedSearch:
         """Return the aborted transactions with records in ``[fetch_offset, upper_bound_offset)``.
 

@@ -6,6 +6,7 @@ After every step the two must be equal, and every fetch must give what the norma
 
 import random
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -23,7 +24,12 @@ from kavka.protocol.messages.k00_produce import (
     TopicProduceData,
 )
 from kavka.protocol.messages.k01_fetch import FetchResponse
-from kavka.protocol.records.batch import header_fields, read_header, set_log_append_time
+from kavka.protocol.records.batch import (
+    header_fields,
+    iter_batches,
+    read_header,
+    set_log_append_time,
+)
 from kavka.protocol.schema import ZERO_UUID
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.replicas.replica_manager import ReplicaManager
@@ -31,9 +37,11 @@ from kavka.storage.encryption.keys import Key
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import SegmentFile
 from kavka.storage.log.truncation import truncate
+from kavka.storage.log.txn_index import TransactionIndex
 from kavka.storage.producers.manager import ProducerStateManager
 from tests.support.broker_process import wait_for
 from tests.support.logs import PartitionDir, topic_config
+from tests.support.scale import scaled
 from tests.unit.broker.fetch.harness import FOREVER_MS, batch, batch_counts, connect, fill, request
 from tests.unit.storage.cleaner_support import Cleaning, end_transaction, keyed_batch, put
 
@@ -195,6 +203,16 @@ def visible(read):
     return [getattr(read, name) for name in FIELDS], aborted, records
 
 
+def check_aborted(read, log: Log) -> None:
+    """Compare with all index entries, because both paths skip the search by the same rule."""
+    *_, records = visible(read)
+    end = max(read_header(records, at).next_offset for at, _, _ in iter_batches(records))
+    for segment in log.segments:
+        for each in segment.txn_index.entries():
+            if each.last_offset >= read.entry.fetch_offset and each.first_offset < end:
+                assert each in read.aborted
+
+
 def check_fetch(rng: random.Random, partition: Partition, seen: Counter) -> None:
     broker, replica_id = broker_of(partition), rng.choice([-1, -1, -1, 2, 2, 3, 4, -2])
     options = FetchOptions(
@@ -226,6 +244,8 @@ def check_fetch(rng: random.Random, partition: Partition, seen: Counter) -> None
         assert visible(read) == visible(expected)
         if normal.size < options.min_bytes:
             assert read.available == expected.available
+        if read.size and options.isolation_level:
+            check_aborted(read, partition.log)
         seen["copied"] += isinstance(read.records, bytes) and read.size > 0
     assert (fast.size, fast.encrypted_size) == (normal.size, normal.encrypted_size)
     assert progress == (remote and remote.log_end_offset)
@@ -255,6 +275,41 @@ def test_appends_and_fetches_equal_the_normal_paths(tmp_path: Path, seed: int) -
     fast.log.abandon()
     for _ in range(50):
         check_fetch(rng, fast.partition, seen)
+
+
+@pytest.mark.parametrize("seed", range(scaled(30, default=2)))
+def test_fetches_around_aborts_equal_the_normal_path(tmp_path: Path, seed: int) -> None:
+    replica, rng = Replica(tmp_path / "replica"), random.Random(seed)
+    log = replica.log
+    for now in range(1_000, 1_150):
+        replica.step(rng, now)
+        if rng.random() < 0.3:
+            for producer_id in rng.sample([1, 2, 3], 2):
+                with suppress(KafkaError):
+                    end_transaction(log, producer_id, commit=rng.random() < 0.3, timestamp=now)
+        log.advance_high_watermark(log.log_end_offset)
+        for _ in range(10):
+            check_fetch(rng, replica.partition, Counter())
+
+
+def test_only_a_read_that_reaches_an_abort_searches_for_it(tmp_path: Path, monkeypatch) -> None:
+    replica = Replica(tmp_path / "replica")
+    log = replica.log
+    put(log, (b"a", b"1"), producer_id=1, producer_epoch=0, base_sequence=0, transactional=True)
+    end_transaction(log, 1, commit=False)
+    put(log, (b"b", b"2"))
+
+    def read_from(offset: int):
+        entry = FetchPartition("", TOPIC_ID, 0)
+        entry.fetch_offset, entry.max_bytes = offset, 1000
+        options = FetchOptions(SimpleNamespace(version=18), -1, 1, 1, 1000, False, None, None)
+        return reader.read_partitions(broker_of(replica.partition), [entry], options).reads[0]
+
+    assert [len(read_from(offset).aborted) for offset in range(3)] == [1, 1, 0]
+    assert isinstance(read_from(2).records, bytes)
+    log.roll()
+    monkeypatch.delattr(TransactionIndex, "collect")
+    assert read_from(2).size
 
 
 class Leader:
