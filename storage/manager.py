@@ -110,6 +110,11 @@ class LogManager:
         self._start_waiters: dict[LogDirectory, list[Callable[[], None]]] = {}
         self._segment_limits: dict[str, SegmentLimits] = {}  # by log directory
         self._started = False
+        self.revision = 0
+        """The number of rolls, truncations, config changes and finds of damage in all logs.
+
+        These can change the result of a read, although no record was appended.
+        """
         self._early_rolls = 0
         self._flusher: Flusher | None = None
         self._remover: FileRemover | None = None
@@ -268,10 +273,10 @@ class LogManager:
             directory
         )
         added.health.on_error = lambda error: self.directories.failed(directory, error)
-        added.on_damage = lambda each: self.directories.loop.call_soon(self._damaged, each)
+        added.on_damage = self._damage_found
         if added.is_damaged:
             self._damaged_logs[added] = None
-        added.on_config = self.maintenance.configured
+        added.on_config = self._configured
         self.maintenance.configured(added)
         # The setting may have changed while the log was loaded or copied.
         added.producers.expiration_ms = self._config.get_int(_PRODUCER_EXPIRATION)
@@ -507,6 +512,7 @@ class LogManager:
     # -- log callbacks ----------------------------------------------------------------------
 
     def _rolled(self, rolled: Log) -> None:
+        self.revision += 1
         self.flusher.request(rolled)
         if rolled.files.rolls_early and self.cleaner is not None:
             self._early_rolls += 1
@@ -545,6 +551,7 @@ class LogManager:
             done()
 
     def _truncated(self, truncated: Log, deletions: list[SegmentDeletion]) -> None:
+        self.revision += 1
         self.remove_segments(deletions)
         self.mover.on_truncated(truncated)
         home, files = (
@@ -581,6 +588,14 @@ class LogManager:
 
     def _start_raised(self, changed: Log) -> None:
         self.on_start_raised(changed)
+
+    def _configured(self, changed: Log) -> None:
+        self.revision += 1
+        self.maintenance.configured(changed)
+
+    def _damage_found(self, damaged: Log) -> None:
+        self.revision += 1
+        self.directories.loop.call_soon(self._damaged, damaged)
 
     def _damaged(self, damaged: Log) -> None:
         with contextlib.suppress(KafkaError):  # the disk has failed, which was logged

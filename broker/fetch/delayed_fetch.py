@@ -1,11 +1,12 @@
 """The fetch purgatory: Fetch requests that wait for ``min_bytes`` or ``max_wait_ms``."""
 
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable
 from typing import Final, Protocol
 
 from kavka.broker.fetch.changes import FetchChanges, is_wide
 from kavka.broker.fetch.empty_poll import EmptyPoll, has_lasting_options
 from kavka.broker.fetch.followers import has_stale_log_start
+from kavka.broker.fetch.min_bytes import FetchCount
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices
 from kavka.broker.fetch.reader import due_entries, read_conditions, read_partitions
 from kavka.broker.fetch.repeats import RepeatedFetches
@@ -51,12 +52,13 @@ class DelayedFetch(DelayedOperation):
     __slots__ = (
         "_body",
         "_broker",
+        "_checked_in_round",
         "_context",
+        "_count",
         "_empty_poll",
         "_options",
         "_partitions",
         "_pending",
-        "_read_in_round",
     )
 
     checked_just_before_parking = True
@@ -82,7 +84,7 @@ class DelayedFetch(DelayedOperation):
         is_empty_poll = context.is_unchanged and not result.reads
         if is_empty_poll and has_lasting_options(broker, options):
             self._empty_poll = EmptyPoll(broker, options.request, context)
-        self._partitions: tuple[Partition, ...] = ()  # empty if they are tracked already
+        self._partitions: Collection[Partition] = ()  # empty if they are tracked already
         if context.changes is not None:
             if context.changes.group.changed:
                 context.changes.collect()
@@ -91,7 +93,11 @@ class DelayedFetch(DelayedOperation):
             self._partitions = tuple(partitions + result.idle)
             if self._empty_poll or (context.is_stable and is_wide(len(self._partitions))):
                 self._track_changes(result)
-        self._read_in_round = -1  # the purgatory's round in which all partitions were last read
+        self._checked_in_round = -1  # the purgatory's last round that covered all partitions
+        self._count: FetchCount | None = None
+        if options.min_bytes > 1:
+            self._count = FetchCount(broker, context, options, result)
+            self._partitions = dict.fromkeys(self._partitions)  # for lookups
 
     def _track_changes(self, result: FetchResult) -> None:
         """Let this and the client's later fetches skip the partitions that stay idle."""
@@ -133,21 +139,29 @@ class DelayedFetch(DelayedOperation):
     def try_complete(self, key: Hashable) -> bool:
         self._empty_poll = None
         changes, current_round = self._context.changes, self._broker.purgatory.round
-        if self._read_in_round == current_round:
+        if self._checked_in_round == current_round:
             return False
-        if changes is None:
-            assert isinstance(key, Partition)
-            has_more = self._has_more(key)
-        else:
-            has_more = any(map(self._has_more, changes.collect()))
+        count = self._count
+        if changes is not None:
+            changed = changes.collect()
             if not changes.is_open:
                 self.expire()
                 return True
-        if not has_more and self._options.min_bytes <= 1:
+            if count is None and not any(map(self._has_more, changed)):
+                return False
+        elif count is None:
+            assert isinstance(key, Partition)
+            if not self._has_more(key):
+                return False
+        else:
+            changed = self._broker.purgatory.notified_among(self._partitions)
+        self._checked_in_round = current_round
+        if count is not None and not count.may_complete(changed):
             return False
-        self._read_in_round = current_round
         result = self._read()
         if must_wait(result, self._options):
+            if count is not None:
+                count.on_read(result)
             return False
         self._complete(result)
         return True
@@ -222,6 +236,8 @@ class DelayedFetch(DelayedOperation):
         if not (may_wait and self._is_quiet() and poll.accept(view, at)):
             return at
         context.is_answered = False
+        if self._count is not None:
+            self._count = FetchCount(self._broker, context, self._options, FetchResult())
         pending = self.park()
         request = pending.request = self._options.request
         request.connection.enqueue(pending)

@@ -48,6 +48,12 @@ def has_stale_log_start(entry: "FetchPartition", log: "Log") -> bool:
     return 0 <= entry.sent_log_start_offset < log.deleted_before
 
 
+def is_behind(partition: "Partition", replica_id: int, offset: int) -> bool:
+    """Return whether a replica that fetches from ``offset`` may be behind compaction."""
+    # After a crash, the high watermark can be lower than compaction has reached.
+    return offset < partition.log.high_watermark or replica_id not in partition.isr.members
+
+
 def is_throttled(
     throttle: "ReplicationThrottle | None", partition: "Partition", replica_id: int
 ) -> bool:

@@ -13,7 +13,7 @@ fast paths give the same results.
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.fetch.followers import has_stale_log_start, is_throttled
+from kavka.broker.fetch.followers import has_stale_log_start, is_behind, is_throttled
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices, PartitionRead
 from kavka.broker.fetch.sessions import FetchContext, FetchPartition, TopicKey
 from kavka.broker.security.authorization import (
@@ -78,12 +78,12 @@ def read_conditions(broker: FetchServices, options: FetchOptions) -> object:
     if (authorizer := broker.authorizer) is not None:
         client = options.request.connection
         access = authorizer.version, client.principal, client.client_host, client.endpoint.name
-    may_redirect = options.selector is not None and _may_redirect(broker, options)
+    redirects = options.selector is not None and may_redirect(broker, options)
     dropped_topics = broker.metadata.dropped_topics
-    return access, may_redirect, options.replica_id, options.isolation_level, dropped_topics
+    return access, redirects, options.replica_id, options.isolation_level, dropped_topics
 
 
-def _may_redirect(broker: FetchServices, options: FetchOptions) -> bool:
+def may_redirect(broker: FetchServices, options: FetchOptions) -> bool:
     """Return whether a consumer may be sent to a preferred replica, even of an idle partition."""
     assert options.selector is not None
     return options.replica_id < 0 and options.selector.may_redirect(broker.replicas.node_id)
@@ -109,7 +109,7 @@ def read_partitions(
         return result
     replica_id = options.replica_id
     skip_idle, encode_idle = options.incremental, options.encode_idle
-    if options.selector is not None and _may_redirect(broker, options):
+    if options.selector is not None and may_redirect(broker, options):
         skip_idle, encode_idle = False, None
     may_copy = (
         options.selector is None and options.magic == 2 and replica_id != DEBUGGING_REPLICA_ID
@@ -346,9 +346,7 @@ def _describe_compaction(
     """Add the compaction bounds and the leader epochs to the read of a replica that is behind."""
     log = partition.log
     offset = read.entry.fetch_offset
-    # After a crash, the high watermark can be lower than compaction has reached.
-    is_behind = offset < log.high_watermark or replica_id not in partition.isr.members
-    if is_behind and (bounds := encode_bounds(log)):
+    if is_behind(partition, replica_id, offset) and (bounds := encode_bounds(log)):
         epochs = encode_epochs(log, offset) if read.size else []
         read.aborted = bounds + epochs
         result.size += len(epochs) * EPOCH_BYTES

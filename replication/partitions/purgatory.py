@@ -103,6 +103,7 @@ class Purgatory:
         self._timer: TimerHandle | None = None
         self._timer_tick = 0
         self._notified: dict[Hashable, None] = {}
+        self._in_round: Collection[Any] = ()  # the keys that the current round checks
         self._unchecked: list[DelayedOperation] = []  # parked since the last round
         self._run_scheduled = False
         self._size = 0
@@ -195,6 +196,12 @@ class Purgatory:
         """Return whether any operation watches ``key``."""
         return key in self._by_key
 
+    def notified_among(self, keys: Collection[K]) -> list[K]:
+        """Return those of ``keys`` that the current round checks. Pass a dict or a set."""
+        if len(keys) < len(self._in_round):
+            return [key for key in keys if key in self._in_round]
+        return [key for key in self._in_round if key in keys]
+
     def take_changes(self, group: KeyGroup[K]) -> list[K]:
         """Return the members that were notified since the last call, or all in the first call.
 
@@ -225,7 +232,7 @@ class Purgatory:
 
     def _run(self) -> None:
         self._run_scheduled = False
-        notified = self._notified
+        notified = self._in_round = self._notified
         self._notified = {}
         self.round += 1
         if self._unchecked:
@@ -237,6 +244,7 @@ class Purgatory:
         for key in notified:
             if key in by_key:  # otherwise its operations were completed through their other keys
                 self._check(tuple(by_key[key]), key)
+        self._in_round = ()
 
     def _check(self, operations: tuple[DelayedOperation, ...], key: Hashable) -> None:
         for operation in operations:

@@ -1,4 +1,4 @@
-"""Lookups of offsets and aborted transactions. All may raise KAFKA_STORAGE_ERROR."""
+"""Lookups of offsets, sizes and aborted transactions. All may raise KAFKA_STORAGE_ERROR."""
 
 from bisect import bisect_right
 from itertools import takewhile
@@ -29,6 +29,30 @@ def legacy_offsets_before(log: Log, timestamp: int, max_offsets: int) -> list[in
     if segments.last.size and (timestamp == -1 or timestamp >= log.clock.wall_ms()):
         offsets.append(log.log_end_offset)
     return offsets[::-1][:max_offsets]
+
+
+def max_read_size(log: Log, offset: int, max_bytes: int, upper_bound_offset: int) -> int | None:
+    """Return an upper bound on the size of a :meth:`Log.read`, from file positions alone.
+
+    Return None if the read would start in an older segment, or might meet damage.
+    """
+    if offset >= upper_bound_offset:
+        return 0
+    active = log.files.active
+    if offset < active.base_offset:
+        return None
+    try:
+        end = active.size
+        if upper_bound_offset < log.log_end_offset:
+            end = active.find_position(upper_bound_offset)
+        size = end - active.find_position(offset)
+    except OSError as error:
+        raise log.health.handle_error(error, "read") from error
+    if active.damage:  # checked last, because a search can find it
+        return None
+    if size <= max_bytes:
+        return size
+    return min(size, max(max_bytes, active.largest_append))  # the first batch is never cut
 
 
 def has_recent_aborts(log: Log, offset: int) -> bool:

@@ -1,13 +1,15 @@
 """A fetch that skips its idle partitions gets the same bytes, at the same time, as a full one.
 
 Each consumer sends every request on two connections, which the broker reads in the same instant.
-For the client id ``full``, the broker remembers and tracks nothing, and reads every partition.
+For the client id ``full``, the broker remembers, tracks and counts nothing, and always reads every
+partition.
 """
 
 import asyncio
 import errno
 import random
 from collections import Counter
+from contextlib import suppress
 from itertools import groupby
 
 import pytest
@@ -15,10 +17,11 @@ import pytest
 from kavka.broker.fetch import changes
 from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.broker.fetch.empty_poll import EmptyPoll
+from kavka.broker.fetch.min_bytes import FetchCount
 from kavka.broker.fetch.repeats import RepeatedFetch, RepeatedFetches
 from kavka.broker.handlers import k01_fetch
 from kavka.protocol import codec
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k01_fetch as k01
 from kavka.protocol.messages import k30_create_acls as k30
 from kavka.protocol.messages import k31_delete_acls as k31
@@ -72,6 +75,12 @@ def seen(monkeypatch) -> Counter:
             counts["tracked"] += 1
             track(self, result)
 
+    def count_if_fast(self, changed, may_complete=FetchCount.may_complete) -> bool:
+        must_read = not is_fast(self._options) or may_complete(self, changed)
+        counts["counted"] += not must_read
+        return must_read
+
+    monkeypatch.setattr(FetchCount, "may_complete", count_if_fast)
     monkeypatch.setattr(k01_fetch, "_options", options_without_skipping)
     monkeypatch.setattr(RepeatedFetches, "remember", remember_if_fast)
     monkeypatch.setattr(DelayedFetch, "_track_changes", track_if_fast)
@@ -248,6 +257,21 @@ class Site:
         replicas = self.broker.replicas
         self._on_broker(replicas.append, replicas.partition(*tp), [data], 1, origin)
 
+    async def trickle(self) -> None:
+        """Append a few small batches during every poll."""
+        replicas = self.broker.replicas
+
+        def append(tps: list[TopicPartition]) -> None:
+            for tp in tps:
+                with suppress(KafkaError):
+                    partition = replicas.partition(*tp)
+                    partition.require_leader()
+                    replicas.append(partition, [batch("x")], 1, AppendOrigin.CLIENT)
+
+        while True:
+            await asyncio.sleep(self.rng.random() * WAIT / 2)
+            self.broker.loop.call_soon(append, self.rng.sample(REPLICATED + LOCAL[:3], 2))
+
     def produce(self) -> None:
         for tp in self.rng.sample(REPLICATED + LOCAL, self.rng.choice((1, 3, 11))):
             self._append(tp, batch(bytes(self.rng.choice((10, 10, 20_000)))))
@@ -357,29 +381,32 @@ class Site:
         health = self.cluster.log(1, LOCAL[0]).health
         self._on_broker(health.go_offline, OSError(errno.EIO, "failed"), "failed")
 
+    def run_events(self) -> None:
+        events = [
+            *[self.produce] * 4,
+            self.run_transactions,
+            self.apply_retention,
+            self.change_requests,
+            self.revoke_acl,
+            self.bar_from_listener,
+            self.throttle,
+            self.move_leader,
+            self.change_racks,
+            self.damage_batch,
+            self.recreate_topic,
+        ]
+        self.rng.shuffle(events)
+        for event in (*events, self.fail_directory):
+            self.pause(4)
+            self.history.append(event.__name__)
+            event()
+        self.pause(2)
+
 
 @pytest.mark.parametrize("seed", range(scaled(60, default=2)))
 def test_responses_equal_those_of_full_reads(seed: int, seen: Counter) -> None:
     site = Site(seed, seen)
-    events = [
-        *[site.produce] * 4,
-        site.run_transactions,
-        site.apply_retention,
-        site.change_requests,
-        site.revoke_acl,
-        site.bar_from_listener,
-        site.throttle,
-        site.move_leader,
-        site.change_racks,
-        site.damage_batch,
-        site.recreate_topic,
-    ]
-    site.rng.shuffle(events)
-    for event in (*events, site.fail_directory):
-        site.pause(4)
-        site.history.append(event.__name__)
-        event()
-    site.pause(2)
+    site.run_events()
     expected = [
         RepeatedFetch,
         "tracked",
@@ -392,3 +419,30 @@ def test_responses_equal_those_of_full_reads(seed: int, seen: Counter) -> None:
         ErrorCode.KAFKA_STORAGE_ERROR,
     ]
     assert not [each for each in expected if not seen[each]]
+
+
+@pytest.mark.parametrize("seed", range(scaled(30, default=1)))
+def test_counting_min_bytes_equals_reading_after_every_append(seed: int, seen: Counter) -> None:
+    site = Site(seed, seen)
+    for consumer in site.consumers:
+        consumer.fields["min_bytes"] = site.rng.choice((300, 600, 30_000))
+        consumer.fields["max_bytes"] = site.rng.choice((1000, 1 << 20))
+    site.cluster.outside.start(site.trickle())
+    site.run_events()
+    assert seen["counted"] > 100
+
+
+def test_followers_count_towards_their_min_bytes(seen: Counter) -> None:
+    cluster = Cluster(3, replica_fetch_min_bytes="1000", replica_fetch_wait_max_ms="1000")
+
+    def copied() -> int:
+        return sum(cluster.log(2, tp).log_end_offset for tp in cluster.tps)
+
+    for tp in cluster.tps:
+        assert not cluster.produce(bytes(1000), tp=tp)
+    for tp in cluster.tps:
+        assert copied() == 3
+        assert not cluster.produce(bytes(300), tp=tp, acks=1)
+        pass_time(cluster, 0.05)
+    assert copied() == 6
+    assert seen["counted"] >= 4

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from kavka.broker.fetch.conversion import INLINE_DECRYPTION_BYTES_MAX, verify_slice
+from kavka.broker.fetch.min_bytes import MUST_READ, ByteCount
 from kavka.broker.network.writer import memory_to_send
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.request import Part, Pending, Raw, Request
@@ -82,6 +83,8 @@ class DelayedShareFetch(DelayedOperation):
         self._results: dict[TopicIdPartition, PartitionResult] = {}
         self._watched: dict[Hashable, SharePartition] = {}
         self._unfinished: list[SharePartition] = []  # to be read again in the next turn
+        self._count: ByteCount[SharePartition] | None = None  # set while min_bytes are lacking
+        self._counted_in_round = -1  # of the purgatory
         self._budget = request.connection.response_budget
         self._memory = 0  # bytes that the acquired records occupy until they are sent
         self._lacks_memory = False
@@ -99,10 +102,24 @@ class DelayedShareFetch(DelayedOperation):
             self._continue_soon()
 
     def try_complete(self, key: Hashable) -> bool:
+        if self._count is not None and self._still_lacks_bytes(self._count):
+            return False
         share = self._watched[key]
         if share.check() is None and not (share.ready and self._next_offset(share) is not None):
             return False
         return self._try_fetch()
+
+    def _still_lacks_bytes(self, count: ByteCount[SharePartition]) -> bool:
+        """Count this round's changed partitions, and drop the count if the fetch may complete."""
+        purgatory = self._broker.purgatory
+        if self._counted_in_round == purgatory.round:
+            return True
+        self._counted_in_round = purgatory.round
+        changed = [self._watched[key] for key in purgatory.notified_among(self._watched)]
+        if count.is_outdated or count.update(changed, self._available):
+            self._count = None
+            return False
+        return True
 
     def _memory_freed(self) -> None:
         if self.parked:
@@ -146,6 +163,7 @@ class DelayedShareFetch(DelayedOperation):
         available, unless a partition error has to be reported at once.
         """
         self._results = results = {}
+        self._count = None
         self._memory, self._lacks_memory = 0, False
         ready: list[tuple[SessionPartition, SharePartition]] = []
         is_urgent, is_worth_waiting = False, False
@@ -184,19 +202,30 @@ class DelayedShareFetch(DelayedOperation):
         return share.partition.log.high_watermark
 
     def _has_min_bytes(self, ready: Sequence[tuple[SessionPartition, SharePartition]]) -> bool:
-        missing = self._limits.min_bytes
-        if missing <= 1:
+        """Count all partitions. If they have too few bytes, keep the count for later changes."""
+        min_bytes = self._limits.min_bytes
+        if min_bytes <= 1:
             return True  # acquiring will tell
-        for _, share in ready:
-            if (offset := self._next_offset(share)) is not None:
-                try:
-                    records = share.partition.log.read(offset, missing, self._bound(share))
-                except KafkaError:
-                    return True
-                missing -= missing if records.in_older_segment else records.available
-                if missing <= 0:
-                    return True
+        shares = [share for _, share in ready]
+        count: ByteCount[SharePartition] = ByteCount(self._broker, self._request, min_bytes)
+        if count.update(shares, self._available):
+            return True
+        # A partition that had an error can recover, and get records, without a notification.
+        if not self._results and all(entry.share in self._watched for entry in self._entries):
+            self._count = count
         return False
+
+    def _available(self, share: SharePartition) -> int:
+        """Return the bytes of one partition that count towards ``min_bytes``."""
+        if share.check() is not None:
+            return MUST_READ
+        if not share.ready or (offset := self._next_offset(share)) is None:
+            return 0
+        try:
+            records = share.partition.log.read(offset, self._limits.min_bytes, self._bound(share))
+        except KafkaError:
+            return MUST_READ
+        return MUST_READ if records.in_older_segment else records.available
 
     def _acquire_all(self, ready: Sequence[tuple[SessionPartition, SharePartition]]) -> bool:
         """Acquire from the partitions in order; return whether any has records or an error.

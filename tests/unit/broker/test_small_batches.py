@@ -14,8 +14,10 @@ import pytest
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.fetch import delayed_fetch, reader
+from kavka.broker.fetch.min_bytes import FetchCount
 from kavka.broker.fetch.model import FetchOptions, FetchResult
-from kavka.broker.fetch.sessions import FetchPartition
+from kavka.broker.fetch.preferred_replica import ReplicaSelector
+from kavka.broker.fetch.sessions import FetchContext, FetchPartition
 from kavka.broker.network.response_budget import ResponseBudget
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import (
@@ -167,13 +169,14 @@ def broker_of(partition: Partition):
         partition=find,
         partitions_of=lambda topic: {0: partition} if topic == "orders" else {},
         leader_throttle=None,
+        node_id=1,
         follower_fetched=lambda _, *progress: partition.follower_fetched(*progress),
     )
     names = {TOPIC_ID: "orders", b"n" * 16: "orders"}  # the second: the topic was recreated
     return SimpleNamespace(
         replicas=replicas,
-        metadata=SimpleNamespace(topic_name=names.get),
-        logs=SimpleNamespace(scrubber=SimpleNamespace(must_verify=lambda *_: False)),
+        metadata=SimpleNamespace(topic_name=names.get, dropped_topics=0),
+        logs=SimpleNamespace(scrubber=SimpleNamespace(must_verify=lambda *_: False), revision=0),
         authorizer=None,
         clock=SimpleNamespace(monotonic=lambda: 0.0),
     )
@@ -312,6 +315,49 @@ def test_only_a_read_that_reaches_an_abort_searches_for_it(tmp_path: Path, monke
     assert read_from(2).size
 
 
+def random_wait(rng: random.Random, partition: Partition):
+    """Return the context and the options of a fetch with ``min_bytes``."""
+    entry = random_entry(rng, partition)
+    entry.max_bytes = rng.choice([1 << 20, 1 << 20, -1, 100, 700])
+    options = FetchOptions(
+        SimpleNamespace(
+            version=usually(rng, 18, 2, 3),
+            connection=SimpleNamespace(response_budget=ResponseBudget(1 << 26, None)),
+        ),
+        rng.choice([-1, -1, -1, 2, 2, 3, -2]),
+        isolation_level=rng.randint(0, 1),
+        min_bytes=rng.randint(2, rng.choice([500, 3_000, 50_000])),
+        max_bytes=usually(rng, 1 << 20, 150, 900),
+        incremental=rng.random() < 0.5,
+        selector=rng.choice([None, ReplicaSelector("", ())]),
+        charge=None,
+    )
+    return FetchContext({(entry.topic_key, entry.index): entry}, None, False), options
+
+
+@pytest.mark.parametrize("seed", range(scaled(100, default=3)))
+def test_a_count_never_holds_back_a_fetch_that_a_read_completes(tmp_path: Path, seed: int) -> None:
+    replica, rng = Replica(tmp_path / "replica"), random.Random(seed)
+    partition, broker = replica.partition, broker_of(replica.partition)
+    waiting, seen = {}, Counter()
+    for now in range(1_000, 1_000 + STEPS):
+        for _ in range(30 - len(waiting)):
+            context, options = random_wait(rng, partition)
+            result = reader.read_partitions(broker, context.partitions, options)
+            if delayed_fetch.must_wait(result, options):
+                waiting[FetchCount(broker, context, options, result)] = context, options
+        replica.step(rng, now)
+        for count, (context, options) in list(waiting.items()):
+            may_complete = count.may_complete([partition])
+            result = reader.read_partitions(broker, context.partitions, options)
+            completes = not delayed_fetch.must_wait(result, options)
+            assert may_complete or not completes
+            seen["completed" if completes else "read" if may_complete else "spared"] += 1
+            if may_complete or rng.random() < 0.03:
+                del waiting[count]
+    assert seen["completed"] and seen["spared"] > seen["read"]
+
+
 class Leader:
     """A partition and a replica manager, which notes what it asks other components to do."""
 
@@ -408,13 +454,15 @@ def test_a_waiting_fetch_reads_once_for_an_append_to_many_partitions(monkeypatch
     produce = ProduceRequest(acks=1, timeout_ms=60_000, topic_data=topics)
     with EmbeddedBroker() as broker, connect(broker) as client:
         fill(client, "t", *[[10]] * 10)
+        purgatory = broker.parts.purgatory
+        before = purgatory.round
         size = 15 * len(batch(10))
         client.send(request("t", [1] * 10, min_bytes=size, max_wait_ms=FOREVER_MS), 12)
         client.send(produce, 9)
-        wait_for("the first append to wake the fetch", lambda: passes)
+        wait_for("the first append to wake the fetch", lambda: purgatory.round > before)
         client.send(produce, 9)
         assert batch_counts(client.receive(FetchResponse, 12)) == [2] * 10
-    assert len(passes) == 2
+    assert len(passes) == 1
 
 
 def test_the_last_stable_offset_stays_in_the_log_after_a_replay(tmp_path: Path) -> None:

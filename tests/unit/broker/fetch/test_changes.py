@@ -127,11 +127,11 @@ def test_a_waiting_fetch_reads_only_what_has_changed(broker, session, reads) -> 
     reads.clear()
     session.send(FOREVER_MS, min_bytes=150)
     with connect(broker) as producer:
-        for done in (1, 2):
-            wait_for("the fetch to read", lambda done=done: len(reads) == done)
+        wait_for("the fetch to read", lambda: reads)
+        for _ in range(2):
             producer.produce(session.topic, batch(10), partition=7)
     session.receive()
-    assert (session.offsets[7], reads) == (2, [0, 1, 1])
+    assert (session.offsets[7], reads) == (2, [0, 1])
 
 
 def test_a_change_between_the_read_and_the_wait_hides_no_later_one(broker, session, monkeypatch):
