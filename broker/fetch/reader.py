@@ -249,14 +249,18 @@ def _read(
             partition = read.partition = _resolve(broker, entry)
         read.diverging_epoch = check_entry(entry, partition, options)
         if read.diverging_epoch is None:
+            bound = partition.fetch_bound(replica_id, options.isolation_level)
             if update_follower:
                 broker.replicas.follower_fetched(
                     partition, replica_id, offset, entry.log_start_offset
                 )
             if options.selector is not None:
                 _apply_selector(read, partition, options)
-            if read.preferred_replica < 0:
-                _serve_records(broker, read, partition, options, result)
+            if offset < bound and read.preferred_replica < 0:
+                if replica_id == CONSUMER_REPLICA_ID:
+                    _read_records(broker, read, partition.log, options, bound, result)
+                else:
+                    _read_for_replica(broker, read, partition, options, bound, result)
     except KafkaError as error:
         return _failed_read(entry, partition, error.code, options)
     log = partition.log
@@ -301,32 +305,6 @@ def check_entry(
     return None
 
 
-def _serve_records(
-    broker: FetchServices,
-    read: PartitionRead,
-    partition: Partition,
-    options: FetchOptions,
-    result: FetchResult,
-) -> None:
-    """Add the records that the client may have now to ``read``, and note if they need verifying."""
-    log, replica_id = partition.log, options.replica_id
-    bound = partition.fetch_bound(replica_id, options.isolation_level)
-    if read.entry.fetch_offset >= bound:
-        return
-    if replica_id >= 0 and is_throttled(broker.replicas.leader_throttle, partition, replica_id):
-        return
-    _read_records(read, log, options, bound, result)
-    if isinstance(read.records, FetchSlice) and (
-        replica_id == DEBUGGING_REPLICA_ID  # a repair
-        or broker.logs.scrubber.must_verify(log, read.records)
-    ):
-        result.unverified += (read,)
-    if options.is_repair:
-        partition.repair.note_served(broker.clock.monotonic())
-    if replica_id != CONSUMER_REPLICA_ID and options.isolation_level != READ_COMMITTED:
-        _describe_compaction(read, partition, replica_id, result)
-
-
 def _failed_read(
     entry: FetchPartition, partition: Partition | None, code: ErrorCode, options: FetchOptions
 ) -> PartitionRead:
@@ -340,12 +318,26 @@ def _failed_read(
     return failed
 
 
-def _describe_compaction(
-    read: PartitionRead, partition: Partition, replica_id: int, result: FetchResult
+def _read_for_replica(
+    broker: FetchServices,
+    read: PartitionRead,
+    partition: Partition,
+    options: FetchOptions,
+    bound: int,
+    result: FetchResult,
 ) -> None:
-    """Add the compaction bounds and the leader epochs to the read of a replica that is behind."""
-    log = partition.log
-    offset = read.entry.fetch_offset
+    """Read the records for a follower or a repair, unless the replication quota withholds them.
+
+    A replica that is behind also gets the compaction bounds and the leader epochs.
+    """
+    log, replica_id, offset = partition.log, options.replica_id, read.entry.fetch_offset
+    if replica_id >= 0 and is_throttled(broker.replicas.leader_throttle, partition, replica_id):
+        return
+    _read_records(broker, read, log, options, bound, result)
+    if options.is_repair:
+        partition.repair.note_served(broker.clock.monotonic())
+    if options.isolation_level == READ_COMMITTED:
+        return  # it needs read.aborted for the transactions
     if is_behind(partition, replica_id, offset) and (bounds := encode_bounds(log)):
         epochs = encode_epochs(log, offset) if read.size else []
         read.aborted = bounds + epochs
@@ -414,7 +406,12 @@ def _resolve(broker: FetchServices, entry: FetchPartition) -> Partition:
 
 
 def _read_records(
-    read: PartitionRead, log: Log, options: FetchOptions, bound: int, result: FetchResult
+    broker: FetchServices,
+    read: PartitionRead,
+    log: Log,
+    options: FetchOptions,
+    bound: int,
+    result: FetchResult,
 ) -> None:
     """Read a partition's records, and store them in ``read``.
 
@@ -463,6 +460,11 @@ def _read_records(
             result.slices.append(records)
         else:
             result.encrypted_size += records.size
+        if (
+            options.replica_id == DEBUGGING_REPLICA_ID  # a repair
+            or broker.logs.scrubber.must_verify(log, records)
+        ):
+            result.unverified += (read,)
 
 
 def _skip_empty_batches(
