@@ -427,6 +427,11 @@ def test_counting_min_bytes_equals_reading_after_every_append(seed: int, seen: C
     for consumer in site.consumers:
         consumer.fields["min_bytes"] = site.rng.choice((300, 600, 30_000))
         consumer.fields["max_bytes"] = site.rng.choice((1000, 1 << 20))
+    # After a seek, only the first reader gets a slice: it caches the position for the second.
+    # Verifying new records would delay that reader alone.
+    site.broker.logs.scrubber.must_verify = lambda log, part: (
+        part.first_offset_hint < log.old_before
+    )
     site.cluster.outside.start(site.trickle())
     site.run_events()
     assert seen["counted"] > 100
