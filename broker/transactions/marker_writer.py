@@ -66,25 +66,15 @@ class MarkerWriter:
         ``ReplicaManager.when_replicated``.
         """
         results: dict[TopicPartition, ErrorCode] = {}
-        expected = len(set(partitions))
+        targets = dict.fromkeys(partitions)
 
         def record_result(partition: TopicPartition, code: ErrorCode) -> None:
             results[partition] = code
-            if len(results) == expected:
+            if len(results) == len(targets):
                 done(results)
 
-        if not expected:
+        if not targets:
             done(results)
-        for partition in dict.fromkeys(partitions):
-            self._write_one(marker, partition, record_result)
-
-    def _write_one(
-        self,
-        marker: TxnMarker,
-        target: TopicPartition,
-        record_result: Callable[[TopicPartition, ErrorCode], None],
-    ) -> None:
-        topic, index = target
         encoded = build_end_txn_marker(
             EndTxnMarker(
                 ControlType.COMMIT if marker.committed else ControlType.ABORT,
@@ -94,7 +84,18 @@ class MarkerWriter:
             producer_epoch=marker.producer_epoch,
             timestamp=self._clock.wall_ms(),
         )
-        batch = bytearray(encoded)
+        for target in targets:
+            # Each partition needs a copy, for its own offset, leader epoch and sync flag.
+            self._write_one(marker, bytearray(encoded), target, record_result)
+
+    def _write_one(
+        self,
+        marker: TxnMarker,
+        batch: bytearray,
+        target: TopicPartition,
+        record_result: Callable[[TopicPartition, ErrorCode], None],
+    ) -> None:
+        topic, index = target
         if topic == GROUP_METADATA_TOPIC and self._offsets.is_synced(index, marker.producer_id):
             set_sync_flag(batch)
 

@@ -1,10 +1,11 @@
 """Glue between batches and producer state: validation before an append, and log replay."""
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from kavka.protocol.errors import KafkaError
-from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header
+from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header, stamp
 from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
@@ -43,6 +44,22 @@ def read_marker(view: bytes | memoryview, header: BatchHeader) -> EndMarker | No
     return EndMarker(marker.type is ControlType.COMMIT, marker.coordinator_epoch)
 
 
+def appended_marker(view: memoryview) -> EndMarker | None:
+    """Work like :func:`read_marker` for a control batch that is being appended.
+
+    A transaction's markers differ only in their offset and leader epoch, so one decoding serves all
+    of its partitions.
+    """
+    unstamped = bytearray(view)
+    stamp(unstamped, 0, 0, 0)
+    return _read_unstamped(bytes(unstamped))
+
+
+@lru_cache(64)
+def _read_unstamped(batch: bytes) -> EndMarker | None:
+    return read_marker(batch, read_header(batch))
+
+
 def marker_of(segment: Segment, batch: BatchPosition) -> EndMarker | None:
     """Return the marker that a batch of ``segment`` holds, if any. Raises OSError, KafkaError."""
     if batch.header is None or not batch.header.attributes & CONTROL_MASK:
@@ -65,7 +82,7 @@ def check_producers(
         if header.producer_id < 0:
             continue
         if header.attributes & CONTROL_MASK:
-            producers.check(header, origin, read_marker(view, header))
+            producers.check(header, origin, appended_marker(view))
         else:
             data.append(header)
     return producers.check_all(data, origin) if data else None
