@@ -103,11 +103,12 @@ def _add_for_client(
     def stored(code: ErrorCode) -> None:
         done(dict.fromkeys(partitions, fenced_code(code, version, _FIRST_WITH_FENCED)))
 
-    broker.transactions.add_partitions(
+    broker.transactions.add_for_client(
         body.v3_and_below_transactional_id,
         ProducerIdentity(body.v3_and_below_producer_id, body.v3_and_below_producer_epoch),
         partitions,
         stored,
+        has_disconnected=lambda: request.connection.closed,
     )
 
 

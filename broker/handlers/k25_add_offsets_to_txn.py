@@ -65,11 +65,12 @@ def _add(broker: "Broker", request: "Request", body: AddOffsetsToTxnRequest) -> 
     partition = TopicPartition(
         GROUP_METADATA_TOPIC, broker.groups.registry.partition_of(body.group_id)
     )
-    broker.transactions.add_partitions(
+    broker.transactions.add_for_client(
         body.transactional_id,
         ProducerIdentity(body.producer_id, body.producer_epoch),
         (partition,),
         stored,
+        has_disconnected=lambda: request.connection.closed,
     )
     return pending
 

@@ -22,6 +22,7 @@ from kavka.broker.coordination.work_queue import WorkQueue
 from kavka.broker.synced_topics import AnySynced, none_synced
 from kavka.broker.transactions import records
 from kavka.broker.transactions.expiration import TransactionExpiration
+from kavka.broker.transactions.held_requests import HeldRequests
 from kavka.broker.transactions.loading import TransactionPartition, TransactionReplay
 from kavka.broker.transactions.marker_sender import (
     RETRY_SECONDS,
@@ -107,6 +108,7 @@ class TransactionCoordinator:
         self._call_later = call_later
         self._partition_count = partition_count
         self._keep = keep
+        self._held = HeldRequests(call_later)
         self._unloading = WorkQueue(call_later)
         self._active = False
         # Kafka uses the transaction timeout for these writes, but that can be as low as 1 ms.
@@ -205,6 +207,7 @@ class TransactionCoordinator:
 
         This method does not need to answer the requests that are waiting for a write to be
         replicated. The leader change makes their wait fail, which sends them an error response.
+        Held requests get theirs when the hold ends.
         """
         owned = self._owned.resigned(partition)
         if owned is None:
@@ -295,6 +298,18 @@ class TransactionCoordinator:
 
     # -- requests -----------------------------------------------------------------------------
 
+    def when_idle(self, transactional_id: str, resume: Callable[[], None]) -> None:
+        """Call ``resume`` once the id is not busy, or after a short time even if it still is.
+
+        Do not hold another broker's request: responses are sent in order, and its connection
+        carries the requests of other producers too.
+        """
+        _, _, transaction = self._find(transactional_id)
+        if transaction is None or not transaction.busy or transaction.is_being_deleted:
+            resume()
+        else:
+            self._held.hold(transaction, resume)
+
     async def init_producer_id(
         self, transactional_id: str, timeout_ms: int, claim: ProducerIdentity | None
     ) -> ProducerResult:
@@ -319,9 +334,9 @@ class TransactionCoordinator:
             error, owned, transaction = self._find(transactional_id)
         if owned is None:
             return ProducerResult(error)
-        now_ms = self._clock.wall_ms()
         if transaction is None:
             assert fresh_id is not None
+            now_ms = self._clock.wall_ms()
             transaction = Transaction.new(transactional_id, fresh_id, timeout_ms, now_ms)
             owned.transactions.put(transaction)
         future: asyncio.Future[ProducerResult] = asyncio.get_running_loop().create_future()
@@ -330,11 +345,18 @@ class TransactionCoordinator:
             if not future.done():  # the future is cancelled when the broker stops
                 future.set_result(result)
 
-        self.run(
-            owned,
-            transaction,
-            transaction.init_producer(timeout_ms, claim, fresh_id, set_result, now_ms),
-        )
+        def resume() -> None:
+            error, owned, current = self._find(transactional_id)
+            lacks_id = fresh_id is None and transaction.needs_producer_id(claim)
+            if owned is None or current is not transaction or lacks_id:
+                set_result(ProducerResult(error or ErrorCode.CONCURRENT_TRANSACTIONS))
+                return
+            now_ms = self._clock.wall_ms()
+            effects = transaction.init_producer(timeout_ms, claim, fresh_id, set_result, now_ms)
+            self.run(owned, transaction, effects)
+
+        # Otherwise a producer whose requests are held could keep its successor from fencing it.
+        self.when_idle(transactional_id, resume)
         return await future
 
     def add_partitions(
@@ -366,6 +388,24 @@ class TransactionCoordinator:
             sync=sync or self._any_synced(partitions),
         )
         self.run(owned, transaction, effects)
+
+    def add_for_client(
+        self,
+        transactional_id: str,
+        identity: ProducerIdentity,
+        partitions: Collection[TopicPartition],
+        done: Callable[[ErrorCode], None],
+        has_disconnected: Callable[[], bool],
+    ) -> None:
+        """Work like :meth:`add_partitions`, but hold the request briefly if the id is busy."""
+
+        def resume() -> None:
+            if has_disconnected():  # a transaction that began now might stay open until its timeout
+                done(ErrorCode.CONCURRENT_TRANSACTIONS)
+            else:
+                self.add_partitions(transactional_id, identity, partitions, done)
+
+        self.when_idle(transactional_id, resume)
 
     def verify_and_sync(
         self,
@@ -546,6 +586,7 @@ class TransactionCoordinator:
         else:
             owned.transactions.put(transaction)
         self.run(owned, transaction, effects)
+        self._held.release(transaction)
 
     def _send_markers(
         self, owned: TransactionPartition, transaction: Transaction, effect: WriteMarkers

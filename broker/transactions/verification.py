@@ -212,8 +212,10 @@ class TransactionVerifier:
         Adding fails while the producer's previous transaction is still completing. That failure is
         retried here, because the producer already has its EndTxn response and expects no error.
         """
-        for _ in range(_ATTEMPTS):
-            codes = await self._query(transactional_id, identity, partitions, add, sync)
+        for attempt in range(_ATTEMPTS):
+            codes = await self._query(
+                transactional_id, identity, partitions, add, sync, may_hold=attempt == 0
+            )
             if not (add or sync) or ErrorCode.CONCURRENT_TRANSACTIONS not in codes.values():
                 break
             await asyncio.sleep(_RETRY_SECONDS)
@@ -226,6 +228,8 @@ class TransactionVerifier:
         partitions: Collection[TopicPartition],
         add: bool,
         sync: bool,
+        *,
+        may_hold: bool,
     ) -> VerificationResults:
         if self._coordinator.status(transactional_id) is ErrorCode.NOT_COORDINATOR:
             return await self._query_remote(transactional_id, identity, partitions, add, sync)
@@ -237,12 +241,18 @@ class TransactionVerifier:
             if not future.done():
                 future.set_result(code)
 
-        if add:
-            self._coordinator.add_partitions(
-                transactional_id, identity, partitions, added, transaction_v2=True, sync=sync
-            )
+        def request() -> None:
+            if add:
+                self._coordinator.add_partitions(
+                    transactional_id, identity, partitions, added, transaction_v2=True, sync=sync
+                )
+            else:
+                self._coordinator.verify_and_sync(transactional_id, identity, partitions, added)
+
+        if may_hold:
+            self._coordinator.when_idle(transactional_id, request)
         else:
-            self._coordinator.verify_and_sync(transactional_id, identity, partitions, added)
+            request()
         return dict.fromkeys(partitions, await future)
 
     async def _query_remote(
