@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kavka.broker.coordination.on_demand import OnDemandCoordinator
     from kavka.broker.transactions.coordinator import TransactionCoordinator
     from kavka.broker.transactions.model import ProducerIdentity
+    from kavka.broker.transactions.verified_partitions import VerifiedPartitions
     from kavka.protocol.messages.k24_add_partitions_to_txn import (
         AddPartitionsToTxnRequest,
         AddPartitionsToTxnResponse,
@@ -119,6 +120,12 @@ class TransactionVerifier:
     def _coordinator(self) -> "TransactionCoordinator":
         return self._on_demand.get()
 
+    @property
+    def _verified(self) -> "VerifiedPartitions":
+        writer = self._coordinator.marker_writer
+        assert writer is not None
+        return writer.verified
+
     @classmethod
     def create(
         cls,
@@ -149,16 +156,17 @@ class TransactionVerifier:
         identity: "ProducerIdentity",
         partitions: Collection[TopicPartition],
     ) -> VerificationResults | None:
-        """Verify the partitions at once if this broker is the transaction coordinator.
+        """Verify the partitions at once, if the coordinator is this broker or has listed them.
 
         Return None if the coordinator is another broker, which must be queried.
         """
         codes = self._coordinator.verify(transactional_id, identity, partitions)
         if ErrorCode.NOT_COORDINATOR not in codes.values():
             return codes
-        return (
-            None if self._send_to_broker is not None else dict.fromkeys(partitions, ErrorCode.NONE)
-        )
+        cannot_query = self._send_to_broker is None
+        if cannot_query or self._verified.covers(transactional_id, identity, partitions):
+            return dict.fromkeys(partitions, ErrorCode.NONE)
+        return None
 
     async def verify(
         self,
@@ -231,10 +239,11 @@ class TransactionVerifier:
         *,
         may_hold: bool,
     ) -> VerificationResults:
+        only_verifies = not add and not sync
+        if only_verifies and (codes := self.verify_now(transactional_id, identity, partitions)):
+            return codes
         if self._coordinator.status(transactional_id) is ErrorCode.NOT_COORDINATOR:
             return await self._query_remote(transactional_id, identity, partitions, add, sync)
-        if not add and not sync:
-            return self._coordinator.verify(transactional_id, identity, partitions)
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
         def added(code: ErrorCode) -> None:
@@ -269,9 +278,10 @@ class TransactionVerifier:
         state = self._metadata.partition(TRANSACTION_STATE_TOPIC, index)
         if state is None or state.leader < 0:
             return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        response = await self._send_to_broker(
-            state.leader, _build_request(transactional_id, identity, partitions, add, sync)
-        )
+        request = _build_request(transactional_id, identity, partitions, add, sync)
+        expects_listing = request.transactions[0].list_partitions
+        listing = self._verified.begin(transactional_id, identity) if expects_listing else {}
+        response = await self._send_to_broker(state.leader, request)
         found = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if response is None:
             return found
@@ -279,6 +289,8 @@ class TransactionVerifier:
             # This broker, not the producer, lacks the permission, and a retry will not help.
             return dict.fromkeys(partitions, ErrorCode.INVALID_TXN_STATE)
         for transaction in response.results_by_transaction:
+            for listed in transaction.listed_topics:
+                listing[listed.name] = frozenset(listed.partitions)
             for topic in transaction.topic_results:
                 for result in topic.results_by_partition:
                     tp = TopicPartition(topic.name, result.partition_index)
@@ -309,6 +321,7 @@ def _build_request(
                 producer_epoch=identity.epoch,
                 verify_only=not add,
                 sync=sync,
+                list_partitions=not add and not sync,
                 topics=[
                     AddPartitionsToTxnTopic(name=name, partitions=indexes)
                     for name, indexes in by_topic(partitions).items()

@@ -10,6 +10,9 @@ Versions:
 
 The tagged field ``sync`` is a Kavka extension. With it, a group coordinator says that the
 transaction commits offsets of a topic with synchronous flush, so that its state must be flushed.
+
+``list_partitions`` and ``listed_topics`` are extensions too. With them, a successful verification
+returns all the partitions of the transaction.
 """
 
 from kavka.protocol.schema import Message, Struct, array, boolean, int16, int32, int64, string
@@ -27,6 +30,7 @@ class AddPartitionsToTxnTransaction(Struct):
     verify_only: bool = boolean()
     topics: list[AddPartitionsToTxnTopic] = array(AddPartitionsToTxnTopic)
     sync: bool = boolean(since=4, tag=10_000)
+    list_partitions: bool = boolean(since=4, tag=10_001)
 
 
 class AddPartitionsToTxnRequest(Message, key=24, versions=(0, 5), flexible=3):
@@ -54,6 +58,9 @@ class AddPartitionsToTxnTopicResult(Struct):
 class AddPartitionsToTxnResult(Struct):
     transactional_id: str = string()
     topic_results: list[AddPartitionsToTxnTopicResult] = array(AddPartitionsToTxnTopicResult)
+    listed_topics: list[AddPartitionsToTxnTopic] = array(
+        AddPartitionsToTxnTopic, since=4, tag=10_000
+    )
 
 
 class AddPartitionsToTxnResponse(Message, key=24, versions=(0, 5), flexible=3):
