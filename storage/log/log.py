@@ -48,7 +48,7 @@ from kavka.storage.log.fetch_slice import EMPTY_SLICE, FetchSlice
 from kavka.storage.log.files import LogFiles, SegmentDeletion
 from kavka.storage.log.flush import FlushJob
 from kavka.storage.log.health import LogHealth
-from kavka.storage.log.replay import check_producers, read_marker
+from kavka.storage.log.replay import EndMarker, appended_marker, check_producers
 from kavka.storage.log.savepoint import BATCH_COST, Savepoints
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
@@ -328,11 +328,12 @@ class Log:
         if has_producers:
             offset = first
             for header, view in batches:
-                _, _, _, _, _, _, delta, _, time, producer_id, _, sequence, _ = header
+                _, _, _, _, _, flags, delta, _, time, producer_id, _, sequence, _ = header
                 if producer is not None:
                     producer.extend(sequence, delta, offset + delta, time)
                 elif producer_id >= 0:
-                    self._update_producer(segment, named_header(header), offset, view)
+                    marker = appended_marker(view) if flags & CONTROL_MASK else None
+                    self._update_producer(segment, named_header(header), offset, marker)
                 offset += delta + 1
         if not first_header.attributes & TIMESTAMP_TYPE_MASK:
             timestamp = NO_TIMESTAMP
@@ -421,9 +422,10 @@ class Log:
             if (producer := producers.continued_by(source, epoch, sequence, flags)) is not None:
                 producer.extend(sequence, delta, offset + delta, time)
             else:
-                header, view = named_header(fields), data[start:end]
-                check_producers(producers, ((header, view),), AppendOrigin.REPLICATION)
-                self._update_producer(segment, header, offset, view)
+                header = named_header(fields)
+                marker = appended_marker(data[start:end]) if flags & CONTROL_MASK else None
+                producers.check(header, AppendOrigin.REPLICATION, marker)
+                self._update_producer(segment, header, offset, marker)
         return _new_tuple(
             AppendInfo, (first, last, NO_TIMESTAMP, self.log_start_offset, size, False)
         )
@@ -436,9 +438,8 @@ class Log:
         return self.append_as_follower(converted)._replace(size=len(data))
 
     def _update_producer(
-        self, segment: Segment, header: BatchHeader, first_offset: int, view: memoryview
+        self, segment: Segment, header: BatchHeader, first_offset: int, marker: EndMarker | None
     ) -> None:
-        marker = read_marker(view, header) if header.attributes & CONTROL_MASK else None
         completed = self.producers.update(header, first_offset, header.max_timestamp, marker)
         if completed is not None and completed.aborted:
             with self.health.during("index an aborted transaction of", fatal=True):
