@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.produce.write import Write
+from kavka.broker.produce.write import Batches, Write
 from kavka.broker.transactions.model import NO_IDENTITY, ProducerIdentity
 from kavka.broker.transactions.verification import producer_error, verify_locally
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -50,9 +50,9 @@ def verify_now(
     Return True if verification is finished; writes that failed it then have an error. Return False
     if verification would have to wait, in which case the caller must await :func:`verify`.
     """
-    identity, transactional = _collect(writes, transactional_id, version)
+    identity, _, opening = _collect(writes, transactional_id, version)
     codes = []
-    for write in transactional:
+    for write in opening:
         assert transactional_id is not None
         code = verify_locally(write.partition, identity)
         if code is None:
@@ -64,7 +64,7 @@ def verify_now(
                 return False
             code = verified[name]
         codes.append(code)
-    for write, code in zip(transactional, codes, strict=True):
+    for write, code in zip(opening, codes, strict=True):
         _apply(write, code, version)
     return True
 
@@ -80,45 +80,53 @@ async def verify(
     Writes that do not belong get an error. The caller must append the others before it next yields
     to the event loop, because the transaction could end in the meantime.
     """
-    identity, transactional = _collect(writes, transactional_id, version)
-    if not transactional:
+    identity, transactional, opening = _collect(writes, transactional_id, version)
+    if not opening:
         return
     assert transactional_id is not None
+    # A partition's open transaction can end during the wait, so all of them are verified.
     partitions = [write.partition for write in transactional]
     codes = await verifier.verify(
         transactional_id, identity, partitions, add=version >= FIRST_WITH_ADDING
     )
     for write in transactional:
-        _apply(write, codes[write.partition.topic_partition], version)
+        if code := codes[write.partition.topic_partition]:
+            _apply(write, code, version)
 
 
 def _collect(
     writes: Sequence[Write], transactional_id: str | None, version: int
-) -> tuple[ProducerIdentity, list[Write]]:
-    """Return the producer's id and epoch, and the transactional writes that need verification.
+) -> tuple[ProducerIdentity, list[Write], list[Write]]:
+    """Return the producer's identity, its transactional writes, and those that open a transaction.
 
-    Each write's first sequence number is recorded in its partition's producer state. All
+    An opening write's first sequence number is recorded in its partition's producer state. All
     transactional writes are rejected if the request has no transactional id, or if the writes come
     from more than one producer id or epoch.
     """
     identities = set()
     found = []
+    opening = []
     for write in writes:
         if write.error is not None:
             if transactional_id is not None:
                 _note_rejected(write)
             continue
-        for header, _ in write.batches or ():
-            if header.attributes & TRANSACTIONAL_MASK:
-                identity = ProducerIdentity(header.producer_id, header.producer_epoch)
-                identities.add(identity)
-                found.append(write)
-                # In protocol 2 each transaction has its own epoch, which starts at sequence 0.
-                first = 0 if version >= FIRST_WITH_ADDING else header.base_sequence
-                write.partition.log.producers.record_first_sequence(*identity, first)
-                break  # these versions allow one batch per partition
+        header = write.header or _transactional_header(write.validated or ())
+        if header is None:
+            continue
+        _, _, _, _, _, attributes, _, _, _, producer_id, epoch, sequence, _ = header
+        if not attributes & TRANSACTIONAL_MASK:
+            continue
+        identities.add((producer_id, epoch))
+        found.append(write)
+        producers = write.partition.log.producers
+        if not producers.is_in_transaction(producer_id, epoch):
+            opening.append(write)
+            # In protocol 2 each transaction has its own epoch, which starts at sequence 0.
+            first = 0 if version >= FIRST_WITH_ADDING else sequence
+            producers.record_first_sequence(producer_id, epoch, first)
     if transactional_id is not None and len(identities) == 1:
-        return identities.pop(), found
+        return ProducerIdentity(*identities.pop()), found, opening
     for write in found:
         if transactional_id is None:
             write.error = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
@@ -127,7 +135,14 @@ def _collect(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 "The transactional records have more than one producer id or epoch.",
             )
-    return NO_IDENTITY, []
+    return NO_IDENTITY, [], []
+
+
+def _transactional_header(batches: Batches) -> BatchHeader | None:
+    for header, _ in batches:
+        if header.attributes & TRANSACTIONAL_MASK:
+            return header  # these versions allow one batch per partition
+    return None
 
 
 def _note_rejected(write: Write) -> None:

@@ -1,5 +1,6 @@
 """Encoding and decoding of ``__transaction_state`` records."""
 
+from collections import defaultdict
 from collections.abc import Collection
 
 from kavka.broker.transactions.model import NO_PARTITIONS, TransactionImage, TransactionState
@@ -92,7 +93,7 @@ def read_image(value: bytes, headers: bytes) -> TransactionImage:
 
 def by_topic(partitions: Collection[TopicPartition]) -> dict[str, list[int]]:
     """Group partition numbers by topic name, both in ascending order."""
-    topics: dict[str, list[int]] = {}
-    for topic, index in sorted(partitions):
-        topics.setdefault(topic, []).append(index)
-    return topics
+    topics: defaultdict[str, list[int]] = defaultdict(list)
+    for topic, index in partitions:
+        topics[topic].append(index)
+    return {topic: sorted(topics[topic]) for topic in sorted(topics)}  # tuples sort more slowly

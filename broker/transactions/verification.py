@@ -60,11 +60,12 @@ def verify_locally(partition: "Partition", identity: "ProducerIdentity") -> Erro
     Return NONE if the transaction is already open on the partition, INVALID_PRODUCER_EPOCH if the
     epoch is stale, and None if the transaction coordinator must be asked.
     """
+    producer_id, epoch = identity
     producers = partition.log.producers
-    if producers.is_in_transaction(*identity):
+    if producers.is_in_transaction(producer_id, epoch):
         return ErrorCode.NONE
-    entry = producers.get(identity.producer_id)
-    if entry is not None and identity.epoch < entry.epoch:
+    entry = producers.get(producer_id)
+    if entry is not None and epoch < entry.epoch:
         return ErrorCode.INVALID_PRODUCER_EPOCH
     return None
 
@@ -195,12 +196,13 @@ class TransactionVerifier:
             for name, partition in by_name.items():
                 if found.get(name):
                     continue  # errors are final
-                marker = partition.log.producers.last_marker_offset(identity.producer_id)
                 code = verify_locally(partition, identity)
                 must_request_sync = sync and code is ErrorCode.NONE and name not in verified_at
                 if code is not None and not must_request_sync:
                     found[name] = code
-                elif verified_at.get(name) != marker:
+                    continue
+                marker = partition.log.producers.last_marker_offset(identity.producer_id)
+                if verified_at.get(name) != marker:
                     unknown[name] = marker
             if not unknown:
                 return found
