@@ -1,0 +1,110 @@
+"""Requests that arrive while the markers of the previous transaction are being written."""
+
+import asyncio
+
+import pytest
+
+from kavka.broker.transactions.held_requests import HELD_PER_ID_MAX, HOLD_SECONDS
+from kavka.broker.transactions.transaction import LAST_EPOCH_FOR_PRODUCERS
+from kavka.protocol.errors import ErrorCode
+from tests.unit.broker.transactions.driver import CONCURRENT
+from tests.unit.broker.transactions.harness import NONE, P0, P1, Harness
+
+
+class Ending(Harness):
+    """A coordinator whose only transaction waits for its marker."""
+
+    def __init__(self):
+        super().__init__()
+        self.identity = self.producer()
+        self.add(self.identity, P0)
+        self.leaders.holds = True
+        self.end(self.identity, True)
+        self.codes = []
+        self.is_gone = False
+
+    def request(self, partition=P1):
+        self.transactions.add_for_client(
+            "x", self.identity, [partition], self.codes.append, lambda: self.is_gone
+        )
+
+    def init_during(self, *events):
+        async def init():
+            task = asyncio.create_task(self.transactions.init_producer_id("x", 1000, None))
+            await asyncio.sleep(0)
+            for event in events:
+                event()
+            return await asyncio.wait_for(task, 10)
+
+        return asyncio.run(init())
+
+
+def test_held_requests_begin_the_next_transaction_one_after_another():
+    ending = Ending()
+    ending.request(P0)
+    ending.request(P1)
+    ending.log.replicates = False
+    ending.leaders.respond()
+    for responded in range(3):
+        ending.log.replicate()
+        assert ending.codes == [NONE] * responded
+    ending.timers.advance(HOLD_SECONDS)
+    assert ending.codes == [NONE, NONE]
+    assert ending.image().partitions == {P0, P1}
+
+
+def test_the_number_and_the_wait_of_held_requests_are_bounded():
+    ending = Ending()
+    for _ in range(HELD_PER_ID_MAX + 1):
+        ending.request()
+    assert ending.codes == [CONCURRENT]
+    ending.timers.advance(HOLD_SECONDS)
+    ending.leaders.respond()
+    assert ending.codes == [CONCURRENT] * (HELD_PER_ID_MAX + 1)
+    assert ending.state() == "CompleteCommit"
+
+
+def test_a_client_that_has_gone_begins_no_transaction():
+    ending = Ending()
+    ending.request()
+    ending.is_gone = True
+    ending.leaders.respond()
+    assert ending.state() == "CompleteCommit"
+
+
+def test_a_coordinator_that_resigns_sends_held_requests_to_its_successor():
+    ending = Ending()
+    result = ending.init_during(
+        ending.request,
+        lambda: ending.transactions.on_resigned(0),
+        lambda: ending.timers.advance(HOLD_SECONDS),
+    )
+    assert [result.error, *ending.codes] == [ErrorCode.NOT_COORDINATOR] * 2
+
+
+@pytest.mark.parametrize("is_first", [True, False])
+def test_a_new_producer_fences_a_busy_one_with_its_first_request(is_first):
+    ending = Ending()
+    if not is_first:
+        ending.request()
+    ending.init_during(ending.request, ending.leaders.respond, ending.leaders.respond)
+    assert ending.codes[-1] is ErrorCode.PRODUCER_FENCED
+
+
+def test_a_held_initialization_that_needs_a_new_producer_id_is_retried():
+    ending = Ending()
+    _, transaction = ending.transactions.describe("x")
+    transaction.current = transaction.current._replace(producer_epoch=LAST_EPOCH_FOR_PRODUCERS)
+    assert ending.init_during(ending.leaders.respond).error is CONCURRENT
+    assert ending.producer().epoch == 0
+
+
+def test_a_request_that_is_held_during_a_timeout_is_fenced():
+    ending = Ending()
+    ending.request()
+    ending.leaders.respond()
+    while ending.state() == "Ongoing":
+        ending.timers.advance(60)
+    ending.request()
+    ending.leaders.respond()
+    assert ending.codes == [NONE, ErrorCode.PRODUCER_FENCED]
