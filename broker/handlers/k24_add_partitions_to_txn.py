@@ -66,7 +66,7 @@ def handle(broker: "Broker", request: "Request", body: AddPartitionsToTxnRequest
         return pending
     require_cluster(broker, request, Operation.CLUSTER_ACTION)
     if body.transactions:
-        _Batch(request.version, body.transactions, pending).run(broker)
+        _Batch(request.version, body.transactions, pending).run(broker, body.list_partitions)
     else:
         pending.complete(AddPartitionsToTxnResponse())
     return pending
@@ -132,7 +132,7 @@ class _Batch:
         ]
         self._remaining = len(transactions)
 
-    def run(self, broker: "Broker") -> None:
+    def run(self, broker: "Broker", list_partitions: bool) -> None:
         for index, transaction in enumerate(self._transactions):
             partitions = _partitions(transaction.topics)
             identity = ProducerIdentity(transaction.producer_id, transaction.producer_epoch)
@@ -149,7 +149,7 @@ class _Batch:
                     transaction.transactional_id, identity, partitions
                 )
                 is_verified = set(codes.values()) == {ErrorCode.NONE}
-                if is_verified and transaction.list_partitions:
+                if is_verified and list_partitions:
                     listed = _listed_topics(broker, transaction.transactional_id)
                     self._results[index].listed_topics = listed
                 self._done(index, codes)

@@ -281,8 +281,9 @@ class TransactionVerifier:
         if state is None or state.leader < 0:
             return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         request = _build_request(transactional_id, identity, partitions, add, sync)
-        expects_listing = request.transactions[0].list_partitions
-        listing = self._verified.begin(transactional_id, identity) if expects_listing else {}
+        listing: dict[str, frozenset[int]] = {}
+        if request.list_partitions:
+            listing = self._verified.begin(transactional_id, identity)
         response = await self._send_to_broker(state.leader, request)
         found = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if response is None:
@@ -316,6 +317,7 @@ def _build_request(
     )
 
     return AddPartitionsToTxnRequest(
+        list_partitions=not add and not sync,
         transactions=[
             AddPartitionsToTxnTransaction(
                 transactional_id=transactional_id,
@@ -323,11 +325,10 @@ def _build_request(
                 producer_epoch=identity.epoch,
                 verify_only=not add,
                 sync=sync,
-                list_partitions=not add and not sync,
                 topics=[
                     AddPartitionsToTxnTopic(name=name, partitions=indexes)
                     for name, indexes in by_topic(partitions).items()
                 ],
             )
-        ]
+        ],
     )

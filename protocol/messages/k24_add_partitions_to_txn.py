@@ -30,7 +30,6 @@ class AddPartitionsToTxnTransaction(Struct):
     verify_only: bool = boolean()
     topics: list[AddPartitionsToTxnTopic] = array(AddPartitionsToTxnTopic)
     sync: bool = boolean(since=4, tag=10_000)
-    list_partitions: bool = boolean(since=4, tag=10_001)
 
 
 class AddPartitionsToTxnRequest(Message, key=24, versions=(0, 5), flexible=3):
@@ -41,6 +40,7 @@ class AddPartitionsToTxnRequest(Message, key=24, versions=(0, 5), flexible=3):
     v3_and_below_producer_id: int = int64(until=3)
     v3_and_below_producer_epoch: int = int16(until=3)
     v3_and_below_topics: list[AddPartitionsToTxnTopic] = array(AddPartitionsToTxnTopic, until=3)
+    list_partitions: bool = boolean(since=4, tag=10_000)
 
 
 class AddPartitionsToTxnPartitionResult(Struct):
