@@ -366,6 +366,11 @@ class TopicConfig:
         """Whether old segments are deleted by age and size."""
         return "delete" in self.cleanup_policy
 
+    @property
+    def syncs_writes(self) -> bool:
+        """Whether every record is flushed before it is acknowledged (synchronous flush)."""
+        return self.flush_messages <= 1
+
 
 def validate(overrides: Mapping[str, str | None]) -> None:
     """Validate a topic's overrides for CreateTopics and AlterConfigs (``LogConfig.validate``).

@@ -84,26 +84,40 @@ class PartitionFetchState:
             and sent.log_start_offset != self.partition.log.log_start_offset
         )
 
-    def check_copy(self) -> bool:
-        """Return whether a new copy needs a flush before its next fetch, and note its completion.
+    @property
+    def must_flush(self) -> bool:
+        """Whether the log must be flushed before the next fetch."""
+        partition = self.partition
+        return partition.flush_due or (partition.is_new_copy and self._must_flush_copy)
+
+    @property
+    def _must_flush_copy(self) -> bool:
+        """Whether a new copy has caught up, and may have committed records that are not on disk.
 
         A fetch from the high watermark lets the replica join the ISR, and a reassignment then
         deletes the original. Later records do not wait, or a slow disk might never catch up.
         """
         log = self.partition.log
-        if log.log_end_offset < self.leader_end_offset:
-            return False
-        if log.recovery_point >= log.log_end_offset:
-            self.has_synced_committed |= self.leader_end_offset >= 0
+        is_behind = log.log_end_offset < self.leader_end_offset
+        is_flushed = log.recovery_point >= log.log_end_offset
+        if is_behind or is_flushed:
             return False
         # A new leader's high watermark can be below what its predecessors have committed.
         has_older_records = (
             log.leader_epochs.epoch_for_offset(log.recovery_point) < self.leader_epoch
         )
-        if has_older_records or not self.has_synced_committed:
-            return True
-        self.partition.is_new_copy = False
-        return False
+        return has_older_records or not self.has_synced_committed
+
+    def note_copy_progress(self) -> None:
+        """Record that a new copy has synced the committed records, or has gone on beyond them."""
+        log = self.partition.log
+        is_behind = log.log_end_offset < self.leader_end_offset
+        if is_behind or self.must_flush:
+            return
+        if log.recovery_point >= log.log_end_offset:
+            self.has_synced_committed |= self.leader_end_offset >= 0
+        else:
+            self.partition.is_new_copy = False
 
     def next_params(self) -> PartitionFetchParams:
         """Return the parameters for a fetch from the log end offset, and remember them."""

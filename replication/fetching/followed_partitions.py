@@ -163,9 +163,9 @@ class FollowedPartitions:
         The log is flushed if a flush is due or if ``always`` is set. The flush must come before the
         fetch, because the leader treats all records below the fetch offset as durable.
         """
-        partition = state.partition
-        is_due = partition.flush_due or (partition.is_new_copy and state.check_copy())
-        if not always and not is_due:
+        if state.partition.is_new_copy:
+            state.note_copy_progress()
+        if not always and not state.must_flush:
             state.stage = FetchStage.FETCH
             self._ready(state)
             return
@@ -389,7 +389,9 @@ class FollowedPartitions:
             self._states[tp] = self._states.pop(tp)
             self._count_for_throttle(partition, size)
             self._context.replicas.follower_progressed(partition, size)
-            if partition.flush_due or (partition.is_new_copy and state.check_copy()):
+            if partition.is_new_copy:
+                state.note_copy_progress()
+            if state.must_flush:
                 self.settle(state)
             else:
                 self._changed[state.topic_partition] = None

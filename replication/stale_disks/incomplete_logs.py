@@ -13,7 +13,9 @@ from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import BadNode, TopicNode
 from kavka.runtime.time_slicing import iterate_results
-from kavka.storage.directories.log_directories import DataLoss
+from kavka.storage.directories.log_directories import DataLoss, LogDirectories
+from kavka.storage.directories.log_directory import LogDirectory
+from kavka.storage.log.log import Log
 from kavka.storage.manager import LogManager
 
 
@@ -60,20 +62,33 @@ def _may_lack_records(
     logs: LogManager, tp: TopicPartition, config_of: Callable[[str], TopicConfig]
 ) -> bool:
     """Return whether this broker's replica may have lost acknowledged records."""
-    directories = logs.directories
-    loss = directories.loss(tp)
-    if loss in (DataLoss.NONE, DataLoss.UNACKNOWLEDGED):
+    if logs.directories.loss(tp) in (DataLoss.NONE, DataLoss.UNACKNOWLEDGED):
         return False
     found = logs.get(tp)
     home = logs.directory_of(tp)
-    if found is not None and home is not None:
-        is_short = found.lost_tail is not None and found.lost_tail.end_offset > found.log_end_offset
-        is_older_copy = home.is_replaced or home.may_be_snapshot
-        only_lost_power = home.lost_unsynced_writes and not is_short and not is_older_copy
-        return not (only_lost_power and _is_synced(tp.topic, found.config))
+    if found is None or home is None:
+        return _may_have_lost_log(logs.directories, tp, config_of)
+    return _may_have_lost_tail(found, home)
+
+
+def _may_have_lost_tail(log: Log, home: LogDirectory) -> bool:
+    """Return whether a loss may have taken acknowledged records from a log that still exists."""
+    is_short = log.lost_tail is not None and log.lost_tail.end_offset > log.log_end_offset
+    is_older_copy = home.is_replaced or home.may_be_snapshot
+    if is_short or is_older_copy:
+        return True
+    if home.lost_unsynced_writes:
+        return not _is_synced(log.topic_partition.topic, log.config)
+    return True
+
+
+def _may_have_lost_log(
+    directories: LogDirectories, tp: TopicPartition, config_of: Callable[[str], TopicConfig]
+) -> bool:
+    """Return whether a log that was not found may have had acknowledged records."""
     if directories.offline_reasons():
         return False  # the log may be on that disk, and is examined when the disk returns
-    if loss is DataLoss.WIPED:
+    if directories.loss(tp) is DataLoss.WIPED:
         return True
     if directories.lost_unsynced_writes:
         return not _is_synced(tp.topic, config_of(tp.topic))
@@ -84,4 +99,4 @@ def _may_lack_records(
 
 def _is_synced(topic: str, config: TopicConfig) -> bool:
     """Return whether the records that must survive a power loss are synced when written."""
-    return config.flush_messages <= 1 or topic in INTERNAL_TOPICS
+    return config.syncs_writes or topic in INTERNAL_TOPICS

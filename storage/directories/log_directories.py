@@ -183,7 +183,7 @@ class LogDirectories:
         lost = found.lost_tail
         if not (self.lost_unsynced_writes or directory.is_replaced or lost):
             return DataLoss.NONE
-        syncs = found.config.flush_messages <= 1 and not directory.may_be_snapshot
+        syncs = found.config.syncs_writes and not directory.may_be_snapshot
         kept_acknowledged = syncs or not directory.lost_unsynced_writes
         is_short = lost and (lost.had_intact or lost.end_offset > found.log_end_offset)
         if kept_acknowledged and not directory.is_replaced and not is_short:

@@ -170,7 +170,7 @@ class DeadLetterWriter:
             topic=topic,
             needs_encryption=is_secret,
             timeout_ms=_TIMEOUT_MS,
-            sync=source.config.flush_messages <= 1,
+            sync=source.config.syncs_writes,
         )
         while True:
             encode = partial(dead_letters.encode, letters, group_id, origin, broker.clock.wall_ms())
