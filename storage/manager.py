@@ -156,7 +156,9 @@ class LogManager:
     async def _start(self, topic_config: TopicConfigs, topic_ids: Mapping[str, bytes]) -> None:
         loop = asyncio.get_running_loop()
         disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
-        self._flusher = Flusher(loop, lambda path: disk_of(path).flushes)
+        self._flusher = Flusher(
+            loop, lambda of: disk_of(of.directory).flush_pool(syncs_writes=of.config.syncs_writes)
+        )
         self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).deletions)
         await self.key_manager.open()
         began = self._clock.monotonic()
@@ -242,7 +244,7 @@ class LogManager:
             is_clean=is_clean,
             lost_writes=not is_clean and (directory.lost_unsynced_writes or directory.is_replaced),
             is_compacted=config.compact,
-            syncs_writes=config.flush_messages <= 1,
+            syncs_writes=config.syncs_writes,
         )
         loaded = self._load_log(
             topic_partition,

@@ -16,6 +16,7 @@ from typing import Final, TypeVar
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
 from kavka.storage.fs import FileSystem
+from kavka.storage.open_files import descriptor_budget
 
 T = TypeVar("T")
 
@@ -23,6 +24,8 @@ CHECK_SECONDS: Final = 1.0
 
 _PROBE_FILE: Final = ".kavka_probe"
 _THREADS: Final = 4  # for flushes, and as many for reads
+_COMMIT_THREADS: Final = 16
+_OPEN_SEGMENTS_PER_THREAD: Final = 16  # a low descriptor limit allows fewer, as each opens files
 _CHECKS_TO_PROBE: Final = 2
 _TIMEOUTS_PER_JOB: Final = 4  # for a flush or a read that hangs although probes succeed
 _SLOW_SECONDS: Final = 0.25  # for one probe
@@ -104,6 +107,10 @@ class Disk:
         # Apart from the checkpoints, for which an append may have to wait.
         self.deletions = WatchedPool(workers("kavka-delete", 1))
         self.flushes = WatchedPool(workers("kavka-sync", _THREADS))
+        # Synchronous flushes are small and wait for the disk's latency, so more of them run at a
+        # time. The others can be large: they would only share its bandwidth, and look stalled.
+        commit_threads = min(_COMMIT_THREADS, descriptor_budget() // _OPEN_SEGMENTS_PER_THREAD)
+        self._commits = WatchedPool(workers("kavka-commit", commit_threads))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
         self.savepoints = WatchedPool(workers("kavka-savepoint", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
@@ -111,6 +118,7 @@ class Disk:
             self.ordered,
             self.deletions,
             self.flushes,
+            self._commits,
             self.reads,
             self.savepoints,
             self._small_syncs,
@@ -125,6 +133,10 @@ class Disk:
         """Finish the submitted jobs and stop the threads. *Blocks.*"""
         for pool in self._pools:
             pool.threads.stop()
+
+    def flush_pool(self, *, syncs_writes: bool) -> WatchedPool:
+        """Return the threads that flush a log with or without synchronous flush."""
+        return self._commits if syncs_writes and self._fs.is_persistent else self.flushes
 
     def note_removal(self) -> None:
         """Record that a partition's directory was renamed in order to remove it."""
@@ -152,7 +164,7 @@ class Disk:
         for pool in self._pools:
             pool.checks += 1
         limit = timeout_seconds / CHECK_SECONDS
-        longest = max(self.flushes.longest_running, self.reads.longest_running)
+        longest = max(pool.longest_running for pool in (self.flushes, self._commits, self.reads))
         self.is_stalled = (
             self._small_syncs.longest_pending > limit or longest > _TIMEOUTS_PER_JOB * limit
         )

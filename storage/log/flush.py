@@ -6,18 +6,24 @@ started. Under load, each flush covers more appends and no queue builds up.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Callable, Collection, Hashable, Iterable
+from contextlib import closing, suppress
+from functools import partial
 from threading import Lock
 from typing import Final, Protocol
 
+from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_out_of_descriptors, is_transient
 from kavka.storage.log.savepoint import PendingSavepoint
 from kavka.storage.log.segment import Segment
 
-_FLUSHES_PER_ITERATION: Final = 5  # flushes per event loop iteration
+_logger = get_logger("kavka.storage.workers")
+
+_FLUSHES_PER_ITERATION: Final = 32  # flushes per event loop iteration
+_GATHER_SECONDS: Final = 0.002  # the longest that a finished flush waits for the rest of its wave
 _SEGMENTS_PER_TURN: Final = 32  # a longer flush then lets other logs use its thread
 _PAUSE: Final = 0.1  # seconds of backoff after a flush that failed with a transient error
 
@@ -65,7 +71,7 @@ class FlushJob:
         self.has_synced_records = False  # even if the job failed after that
         self._fs = fs
         self.segments: list[Segment] = []  # in offset order, up to the active segment
-        self._unsynced: deque[Segment] = deque()
+        self._unsynced: list[Segment] = []
         self._full: list[Segment] = []
         self._incomplete: set[Segment] = set()  # the full segments that are yet to be completed
         self._indexed: set[Segment] = set()
@@ -154,7 +160,7 @@ class FlushJob:
         """
         work = (self.segments, self._directories, self._wait)
         if any(work) or self._epochs or self.savepoint:  # closing a flushed log runs an empty job
-            self._step(lambda: self._run(is_volume_synced))
+            self._step(partial(self._run, is_volume_synced))
 
     def run_turn(self) -> bool:
         """Run the job, or the next part of a long one. Return whether it has ended. *Blocks.*"""
@@ -197,8 +203,8 @@ class FlushJob:
         """Wait for earlier writes and encode the savepoint, once."""
         if self._is_prepared:
             return
-        with self._retriable():
-            if self._wait is not None:
+        if self._wait is not None:
+            with _Retriable(self):
                 self._wait()
         if self.savepoint is not None:
             self.savepoint.encode()
@@ -217,21 +223,21 @@ class FlushJob:
         """Trim the rolled ones among ``segments``, and write their indexes."""
         for segment in segments:
             if segment in self._incomplete:
-                with self._names, self._retriable():
+                with self._names, _Retriable(self):
                     if not self._detached:
                         segment.complete(self._log_file(segment))
                 self._incomplete.remove(segment)
 
     def _sync_next_segments(self, *, is_synced: bool) -> None:
         self._prepare()
-        count = min(len(self._unsynced), _SEGMENTS_PER_TURN)
-        segments = [self._unsynced.popleft() for _ in range(count)]
+        segments = self._unsynced[:_SEGMENTS_PER_TURN]
+        del self._unsynced[:_SEGMENTS_PER_TURN]
         self._complete(segments)  # all of them first, so that they share a commit of the journal
         for segment in segments:
             self._sync_segment(segment, is_synced)
 
     def _sync_segment(self, segment: Segment, is_synced: bool) -> None:
-        with self._names, self._retriable():
+        with self._names, _Retriable(self):
             if self._detached:
                 return
             files = [self._log_file(segment)]
@@ -246,13 +252,13 @@ class FlushJob:
     def _write_unsynced(self) -> None:
         self._prepare()
         self._complete(self._full)
-        with self._names, self._retriable():
+        with self._names, _Retriable(self):
             if self._epochs is not None and not self._detached:
                 self._fs.write_temporary(*self._epochs).close()
         self._is_written = True
 
     def _rename_unsynced(self) -> None:
-        with self._names, self._retriable():
+        with self._names, _Retriable(self):
             if self._epochs is not None and not self._detached:
                 with closing(self._fs.open(self._epochs[0] + TEMPORARY_SUFFIX)) as file:
                     self._fs.confirm_synced(file)
@@ -292,18 +298,25 @@ class FlushJob:
             if not self._detached:
                 self._fs.rename(file.path, path)
 
-    @contextmanager
-    def _retriable(self) -> Iterator[None]:
-        """Mark the flush as retriable if the ``with`` block fails with a transient error.
 
-        Never fsync a ``.log`` file inside this ``with`` block: a failed fsync may have lost records
-        even if a retry succeeds.
-        """
-        try:
-            yield
-        except OSError as error:
-            self.is_transient = is_transient(error)
-            raise
+class _Retriable:
+    """A context manager that marks a flush as retriable if its block fails with a transient error.
+
+    Never fsync a ``.log`` file inside the block: a failed fsync may have lost records even if a
+    retry succeeds.
+    """
+
+    __slots__ = ("_job",)
+
+    def __init__(self, job: FlushJob) -> None:
+        self._job = job
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, OSError):
+            self._job.is_transient = is_transient(error)
 
 
 def sync_together(fs: FileSystem, volume: str, jobs: Collection[FlushJob]) -> OSError | None:
@@ -332,6 +345,9 @@ class FlushableLog(Protocol):
     def directory(self) -> str: ...
 
     @property
+    def config(self) -> TopicConfig: ...
+
+    @property
     def offline(self) -> str | None:
         """The reason why the log is offline, or None."""
 
@@ -356,13 +372,56 @@ _Calls = dict[tuple[Callable[..., None], tuple[Hashable, ...]], None]
 """Ordered set of callbacks with their arguments."""
 
 
+_Ended = deque[tuple[FlushableLog, FlushJob]]
+
+
+class _Wave:
+    """Flushes that began together, and whose results reach the event loop together.
+
+    They usually stem from one request, which waits for all of them. If they were reported one by
+    one, each would wake the loop and cause a Fetch response of its own.
+    """
+
+    __slots__ = ("_ended", "_lock", "_loop", "_on_ended", "_running")
+
+    def __init__(self, loop: FlusherLoop, on_ended: Callable[[_Ended], None]) -> None:
+        self._loop = loop
+        self._on_ended = on_ended
+        self._lock = Lock()
+        self._running = 0
+        self._ended: _Ended = deque()  # not reported yet
+
+    def add(self) -> None:
+        """Count a flush that is about to be submitted."""
+        with self._lock:
+            self._running += 1
+
+    def end(self, log: FlushableLog, job: FlushJob) -> None:
+        """Report a job with the wave's last one, or after ``_GATHER_SECONDS``. Thread-safe."""
+        with self._lock:
+            is_first = not self._ended
+            self._ended.append((log, job))
+            self._running -= 1
+            is_last = not self._running
+        if is_last:
+            self._loop.call_soon_threadsafe(self._report)
+        elif is_first:
+            self._loop.call_soon_threadsafe(self._loop.call_later, _GATHER_SECONDS, self._report)
+
+    def _report(self) -> None:
+        with self._lock:
+            ended, self._ended = self._ended, deque()
+        if ended:
+            self._on_ended(ended)
+
+
 class Flusher:
     """Group commit for all logs of a broker. Call it only from the event loop."""
 
     __slots__ = ("_deferred", "_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
 
-    def __init__(self, loop: FlusherLoop, workers: Callable[[str], Workers]) -> None:
-        """Create the flusher. ``workers`` returns the threads for a log's directory."""
+    def __init__(self, loop: FlusherLoop, workers: Callable[[FlushableLog], Workers]) -> None:
+        """Create the flusher. ``workers`` returns the threads that flush a log."""
         self._loop = loop
         self._workers = workers
         self._due: deque[FlushableLog] = deque()
@@ -410,7 +469,9 @@ class Flusher:
     def resume(self, log: FlushableLog) -> None:
         """Complete the log's deferred flush, if there is one."""
         if (job := self._deferred.pop(log, None)) is not None:
-            self._submit(log, job)
+            wave = _Wave(self._loop, self._finish_all)
+            wave.add()
+            self._submit(log, job, wave)
 
     def when_idle(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` as soon as no flush is running or queued. Used at shutdown."""
@@ -424,43 +485,61 @@ class Flusher:
 
         A thousand logs may be due at the same time, and starting them all would stall the loop.
         """
+        wave = _Wave(self._loop, self._finish_all)
         for _ in range(min(len(self._due), _FLUSHES_PER_ITERATION)):
-            self._start(self._due.popleft())
+            self._start(self._due.popleft(), wave)
         if self._due:
             self._loop.call_soon(self._start_some)
 
-    def _start(self, log: FlushableLog) -> None:
+    def _start(self, log: FlushableLog, wave: _Wave) -> None:
         self._running[log] = self._waiting.pop(log)
         try:
             job = log.begin_flush()
         except KafkaError:
-            self._failed(log)
+            self._failed(log, wave)
         else:
-            self._submit(log, job)
+            wave.add()
+            self._submit(log, job, wave)
 
-    def _submit(self, log: FlushableLog, job: FlushJob) -> None:
-        self._workers(log.directory).submit(lambda: self._work(log, job))
+    def _submit(self, log: FlushableLog, job: FlushJob, wave: _Wave) -> None:
+        try:
+            self._workers(log).submit(partial(self._work, log, job, wave))
+        except RuntimeError as error:  # the system has no thread to spare
+            _logger.warning("Delayed a flush: %s dir=%s", error, log.directory)
+            self._loop.call_later(_PAUSE, self._submit, log, job, wave)
 
-    def _work(self, log: FlushableLog, job: FlushJob) -> None:
+    def _work(self, log: FlushableLog, job: FlushJob, wave: _Wave) -> None:
         # In one piece, a long flush would hold up other logs and look like a stalled disk.
-        has_ended = job.run_turn()
-        self._loop.call_soon_threadsafe(self._done if has_ended else self._submit, log, job)
+        if job.run_turn():
+            wave.end(log, job)
+        else:
+            self._loop.call_soon_threadsafe(self._submit, log, job, wave)
 
-    def _done(self, log: FlushableLog, job: FlushJob) -> None:
+    def _finish_all(self, ended: _Ended) -> None:
+        next_wave = _Wave(self._loop, self._finish_all)
+        try:
+            while ended:
+                log, job = ended.popleft()
+                self._finish(log, job, next_wave)
+        finally:
+            if ended:  # a bug in one log's callback must not stop the flushes of the others
+                self._loop.call_soon(self._finish_all, ended)
+
+    def _finish(self, log: FlushableLog, job: FlushJob, next_wave: _Wave) -> None:
         try:
             log.finish_flush(job)
         except KafkaError:
-            self._failed(log)
+            self._failed(log, next_wave)
         else:
-            self._end(log)
+            self._end(log, next_wave)
 
-    def _failed(self, log: FlushableLog) -> None:
+    def _failed(self, log: FlushableLog, next_wave: _Wave) -> None:
         if log.offline is None:
-            self._loop.call_later(_PAUSE, self._end, log, True)
+            self._loop.call_later(_PAUSE, self._end, log, next_wave, True)
         else:
-            self._end(log)
+            self._end(log, next_wave)
 
-    def _end(self, log: FlushableLog, was_transient: bool = False) -> None:
+    def _end(self, log: FlushableLog, next_wave: _Wave, was_transient: bool = False) -> None:
         try:
             # The flush still counts as running here, so a flush that a callback requests is started
             # below, exactly once.
@@ -471,7 +550,7 @@ class Flusher:
         if was_transient and self._when_idle:  # shutdown does not wait for free space
             self._waiting.pop(log, None)
         if log in self._waiting:
-            self._start(log)
+            self._start(log, next_wave)
         if self._when_idle and not self._running and not self._waiting:
             callbacks, self._when_idle = self._when_idle, []
             for each in callbacks:

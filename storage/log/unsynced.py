@@ -128,8 +128,11 @@ class UnsyncedState:
         if due or end_offset > recovery_point:
             if changed is not None and self.wait_for_checkpoints is not None:
                 job.add_wait(self.wait_for_checkpoints)
-            bounds = (recovery_point, changed, rolled)
-            first = min(bound for bound in bounds if bound is not None)
+            first = recovery_point
+            if changed is not None:
+                first = min(first, changed)
+            if rolled is not None:
+                first = min(first, rolled)
             for segment in segments.reaching(first):
                 job.add_segment(segment)
                 if segment in self._full:

@@ -23,6 +23,7 @@ from kavka.protocol.messages.k19_create_topics import (
     CreateTopicsResponse,
 )
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.runtime import platform
 from kavka.storage.fs import Buffer, File, FileSystem
 from kavka.storage.log.flush import FlushJob
 from tests.support.broker_process import wait_for
@@ -132,6 +133,46 @@ def test_a_hung_disk_does_not_stop_flushes_and_checkpoints_on_another(tmp_path: 
                 assert each.recovery_point == 1
 
     with_broker(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    ("flush_messages", "descriptors", "threads"), [(1, 4096, 16), (1, 512, 8), (1000, 4096, 4)]
+)
+def test_synchronous_flush_has_more_threads_which_are_watched_too(
+    tmp_path: Path, monkeypatch, flush_messages: int, descriptors: int, threads: int
+) -> None:
+    def create(port: int) -> None:
+        client = WireClient(port)
+        with client.socket:
+            client.create_topics("t", partitions=20, flush_messages=str(flush_messages))
+
+    async def scenario(server: Server, fs: SlowDisk) -> None:
+        def hang(file: File) -> None:
+            if file.path.endswith(".log"):
+                syncing.add(threading.current_thread())
+                fs.released.wait()
+
+        await asyncio.to_thread(create, server.bound[0].port)
+        logs = server.broker.logs
+        logs.directories._watching.cancel()
+        syncing: set[threading.Thread] = set()
+        fs.fdatasync = hang
+        for index in range(20):
+            batch = build_batch([Record(0, 1, None, b"x")], base_offset=0)
+            server.broker.replicas.append_internal("t", index, bytearray(batch))
+        flushed = asyncio.gather(*map(logs.flush, logs))
+        await asyncio.to_thread(wait_for, "the syncs", lambda: len(syncing) >= threads)
+        disk = logs.directories.disk_of(str(tmp_path))
+        for _ in range(61):
+            disk.check(15)
+            await disk.sync_removals()  # queued behind the probe
+        assert disk.is_stalled
+        fs.released.set()
+        await flushed
+        assert len(syncing) == threads
+
+    monkeypatch.setattr(platform, "open_file_limit", lambda: descriptors)
+    with_broker(tmp_path, scenario, {"log.dirs": str(tmp_path)})
 
 
 def test_deleting_a_log_does_not_wait_for_its_hung_flush(tmp_path: Path) -> None:

@@ -5,6 +5,8 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
+
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.fs import File, FileSystem
@@ -116,6 +118,68 @@ def test_logs_do_not_wait_for_each_other() -> None:
     flusher.request(Counted())
     loop.turn()
     assert len(workers.jobs) == 2
+
+
+def begin_flushes(count: int) -> tuple[ManualLoop, ManualWorkers, list[int]]:
+    """Begin to flush ``count`` logs. The list receives the number of each that is reported."""
+    loop, workers = ManualLoop(), ManualWorkers()
+    flusher = Flusher(loop, lambda _: workers)
+    reported: list[int] = []
+    for number in range(count):
+        flusher.request(Counted(), reported.append, number)
+    loop.turn()
+    return loop, workers, reported
+
+
+def test_flushes_that_begin_together_are_reported_together() -> None:
+    loop, workers, reported = begin_flushes(12)
+    for job in workers.jobs:
+        assert not reported
+        job()
+        loop.turn()
+    assert reported == [*range(12)]
+    loop.time_passes()
+    assert len(reported) == 12
+
+
+def test_a_hung_flush_delays_the_others_only_briefly() -> None:
+    loop, workers, reported = begin_flushes(3)
+    for number in (1, 2):
+        workers.jobs[number]()
+        loop.turn()
+        loop.time_passes()
+        assert number in reported
+    assert 0 not in reported
+
+
+def test_a_failing_callback_does_not_stop_the_flushes_of_other_logs() -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, lambda _: workers)
+    log.end = 1
+    flusher.request(Counted(), [].pop)
+    flusher.request(log)
+    loop.turn()
+    workers.work()
+    with pytest.raises(IndexError):
+        loop.turn()
+    loop.turn()
+    assert log.flushed == 1
+
+
+def test_a_flush_waits_until_a_thread_can_start(monkeypatch) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    loop, workers, log = ManualLoop(), ThreadPool("test", 2), Counted()
+    log.end = 1
+    Flusher(loop, lambda _: workers).request(log)
+    with monkeypatch.context() as patch:
+        patch.setattr(threading.Thread, "start", refuse)
+        loop.turn()
+    loop.time_passes()
+    workers.stop()
+    loop.turn()
+    assert log.flushed == 1
 
 
 def test_callbacks_run_when_the_flush_fails() -> None:
