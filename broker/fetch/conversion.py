@@ -1,23 +1,27 @@
 """Records that cannot be sent zero-copy: down-conversion and decryption.
 
-Clients before Fetch v4 cannot read message format 2, so their records are converted in a thread.
-Further reads happen on the event loop, which owns the log. Records that are encrypted on disk are
-decrypted into memory: small amounts on the event loop, larger ones in a thread.
+Clients before Fetch v4 cannot read message format 2, so their records are converted. Records that
+are encrypted on disk are decrypted into memory. Both happen on the event loop for small amounts,
+and otherwise in a thread. Further reads happen on the event loop, which owns the log.
 """
 
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final
+from typing import Final, TypeAlias
 
 from kavka.broker.fetch.model import FetchOptions, FetchServices, PartitionRead
 from kavka.broker.fetch.reader import error_for, read_partitions
 from kavka.broker.fetch.sessions import FetchPartition
+from kavka.broker.requests.conversions import share_trips
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import iter_batches, read_header
+from kavka.protocol.records.budget import BATCH_COST, REBUILT_BYTE_COST, UNLIMITED, Budget
 from kavka.protocol.records.convert import down_convert
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.time_slicing import iterate_timed
+from kavka.storage.directories.disk import Disk
 from kavka.storage.integrity.screen import Screened
 from kavka.storage.log.damage import damage_in
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
@@ -28,6 +32,9 @@ from kavka.storage.manager import LogManager
 log = get_logger("kavka.fetch")
 
 INLINE_DECRYPTION_BYTES_MAX: Final = 1 << 14  # half a millisecond if the batches are tiny
+
+_Converted: TypeAlias = tuple[bytes, int] | ErrorCode
+"""A read's converted records and the offset that follows its last batch, or an error."""
 
 
 async def warm_up(
@@ -42,12 +49,21 @@ async def warm_up(
     and decrypt, so those must not wait for one that hangs.
     """
     due = set(unverified)
+    logs, now = broker.logs, broker.clock.monotonic
+    by_disk: dict[Disk, list[tuple[PartitionRead, Log, FetchSlice]]] = {}
     for read in reads:
         records = read.records
         if isinstance(records, FetchSlice) and (read in due or not records.is_cached()):
             assert read.partition is not None
+            disk = logs.directories.disk_of(records.file.path)
+            by_disk.setdefault(disk, []).append((read, read.partition.log, records))
+    for disk, slices in by_disk.items():
+        jobs = (partial(_load, source, records) for _, source, records in slices)
+        loaded = zip(slices, await share_trips(disk.reads.run, jobs, now), strict=True)
+        async for (read, source, records), found in iterate_timed(loaded, now):
+            assert read.partition is not None
             try:
-                await verify_slice(broker.logs, read.partition.log, records)
+                _cut_at_damage(logs, source, records, found)
                 read.size = records.size
             except KafkaError as error:
                 read.records, read.size = b"", 0
@@ -59,15 +75,28 @@ async def verify_slice(logs: LogManager, source: Log, records: FetchSlice) -> in
 
     Raises KafkaError, also if the slice starts with damage.
     """
+    disk = logs.directories.disk_of(records.file.path)
+    found = await disk.reads.run(partial(_load, source, records))
+    return _cut_at_damage(logs, source, records, found)
 
-    def load() -> Screened:
+
+def _load(source: Log, records: FetchSlice) -> Screened | OSError:
+    """Load a slice into the page cache, and screen it. *May block long.*"""
+    try:
         if not records.is_cached():
             with suppress(OSError):  # the next read tells a bad sector from a failed disk
                 records.warm_up()
         return screen_slice(source, records)
+    except OSError as error:
+        return error
 
-    with source.health.during("read"):
-        found = await logs.directories.disk_of(records.file.path).reads.run(load)
+
+def _cut_at_damage(
+    logs: LogManager, source: Log, records: FetchSlice, found: Screened | OSError
+) -> int | None:
+    """Finish :func:`verify_slice` on the event loop."""
+    if isinstance(found, OSError):
+        raise source.health.handle_error(found, "read") from found
     logs.scrubber.charge(source, records, found.cost)
     confirm(source, found.suspects)
     if found.suspects and (source.is_damaged or source.offline is not None):
@@ -88,47 +117,76 @@ async def convert_reads(
     contains only such batches, the log is read further, because the client would otherwise fetch
     the same offset forever.
     """
-    converted: list[PartitionRead] = []
+    latest = list(reads)
+    due = [index for index, read in enumerate(reads) if read.size]
+    while due:
+        unverified = [latest[index] for index in due]  # conversion computes new CRCs
+        await warm_up(broker, unverified, options, unverified)
+        due = [index for index in due if latest[index].size]
+        outcomes = await _convert_all(broker, [latest[index] for index in due], options.magic)
+        pairs = zip(due, outcomes, strict=True)
+        async for index, outcome in iterate_timed(pairs, broker.clock.monotonic):
+            latest[index] = _apply(broker, latest[index], outcome, options)
+        due = [index for index in due if _is_unconverted(latest[index])]
+    for read, first in zip(latest, reads, strict=True):
+        read.entry = first.entry
+    return latest
+
+
+def _is_unconverted(read: PartitionRead) -> bool:
+    return read.size > 0 and isinstance(read.records, FetchSlice)
+
+
+async def _convert_all(
+    broker: FetchServices, reads: list[PartitionRead], magic: int
+) -> list[_Converted]:
+    """Convert reads on the event loop while its budget lasts, and the rest in a thread."""
+    outcomes = []
     for read in reads:
-        current = read
-        while current.size:
-            assert isinstance(current.records, FetchSlice)
-            offset = current.entry.fetch_offset
-            await warm_up(broker, [current], options, [current])  # conversion computes new CRCs
-            if not current.size:
-                break
-            try:
-                data, next_offset = await broker.conversions.run(
-                    partial(_convert, current.records, options.magic, offset)
-                )
-            except KafkaError as error:
-                current = PartitionRead(read.entry, read.partition)
-                current.error = error.code
-                break
-            if data or next_offset <= offset:
-                if options.version < 3:
-                    data = data[: read.entry.max_bytes]
-                current.records = data
-                current.size = len(data)
-                break
-            further = [_with_offset(read.entry, next_offset)]
-            (current,) = read_partitions(broker, further, options).reads
-        current.entry = read.entry
-        converted.append(current)
-    return converted
+        outcome = broker.conversions.try_inline(_convert, read, magic)
+        if outcome is None:
+            break
+        outcomes.append(outcome)
+    jobs = (partial(_convert, read, magic, UNLIMITED) for read in reads[len(outcomes) :])
+    return outcomes + await share_trips(broker.conversions.run, jobs, broker.clock.monotonic)
 
 
-def _convert(records: FetchSlice, magic: int, offset: int) -> tuple[bytes, int]:
-    """Convert the records from ``offset`` on to message format ``magic``.
+def _convert(read: PartitionRead, magic: int, budget: Budget) -> _Converted:
+    """Convert a read's records from its fetch offset on to message format ``magic``."""
+    records = read.records
+    assert isinstance(records, FetchSlice)
+    budget.spend(BATCH_COST + records.size * REBUILT_BYTE_COST)
+    offset = next_offset = read.entry.fetch_offset
+    try:
+        view = records.view()  # verification has just loaded it
+        for pos, _, batch_magic in iter_batches(view):
+            header = read_header(view, pos) if batch_magic == 2 else None
+            if header is None or header.codec:
+                budget.require_unlimited()  # the size says little about the cost
+            if header is not None:
+                next_offset = header.next_offset
+        return down_convert(view, magic, offset, DECOMPRESSED_BATCH_BYTES_MAX), next_offset
+    except KafkaError as error:
+        return error.code
 
-    Return the converted bytes, and the offset that follows the last batch in ``records``.
-    """
-    view = records.view()
-    next_offset = offset
-    for pos, _, batch_magic in iter_batches(view):
-        if batch_magic == 2:
-            next_offset = read_header(view, pos).next_offset
-    return down_convert(view, magic, offset, DECOMPRESSED_BATCH_BYTES_MAX), next_offset
+
+def _apply(
+    broker: FetchServices, read: PartitionRead, outcome: _Converted, options: FetchOptions
+) -> PartitionRead:
+    """Return the read with its converted records or error, or the next read if nothing is left."""
+    if isinstance(outcome, ErrorCode):
+        failed = PartitionRead(read.entry, read.partition)
+        failed.error = outcome
+        return failed
+    data, next_offset = outcome
+    if not data and next_offset > read.entry.fetch_offset:
+        (further,) = read_partitions(broker, [_with_offset(read.entry, next_offset)], options).reads
+        return further
+    if options.version < 3:
+        data = data[: read.entry.max_bytes]
+    read.records = data
+    read.size = len(data)
+    return read
 
 
 def _with_offset(entry: FetchPartition, offset: int) -> FetchPartition:

@@ -19,9 +19,9 @@ Versions:
 This is the normal path: decode, decide, append, respond. A single-partition request that repeats
 an earlier one on its connection takes :mod:`kavka.broker.produce.fast_path` instead.
 
-Requests are appended in arrival order. Conversion (message formats 0 and 1, a forced codec), disk
-reads and full validation of large batches run off the event loop, and the connection handles no
-other request meanwhile. The response is delayed if ``acks`` or ``flush.messages`` requires it.
+Requests are appended in arrival order. Disk reads, and the validation and conversion of all but
+small batches, run off the event loop, and the connection handles no other request meanwhile. The
+response is delayed if ``acks`` or ``flush.messages`` requires it.
 """
 
 from typing import TYPE_CHECKING
@@ -106,7 +106,7 @@ def _decide_later(
         try:
             version = request.version
             await cold_tails.load(broker.logs, writes, now_ms)
-            await validate_rest(broker.conversions, request.connection, writes, now_ms, version)
+            await validate_rest(broker, request.connection, writes, now_ms, version)
             await transactions.verify(
                 broker.transaction_verifier, body.transactional_id, writes, version
             )

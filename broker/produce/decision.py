@@ -18,7 +18,6 @@ from kavka.broker.security.authorization import (
     is_allowed,
     would_allow_connection,
 )
-from kavka.config.limits import RECORDS_PARSED_PER_TIME_SLICE_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import ATTRIBUTES, TRANSACTIONAL_MASK
 from kavka.protocol.topics import INTERNAL_TOPICS
@@ -31,6 +30,7 @@ if TYPE_CHECKING:
     from kavka.protocol.messages.k00_produce import ProduceRequest
 
 NO_ACKS: Final = 0
+_FIRST_WITH_ONE_BATCH: Final = 3
 _FIRST_WITH_TOPIC_IDS: Final = 13
 _NO_TOPICS: Final[frozenset[str]] = frozenset()
 _LEGAL_ACKS: Final = (-1, NO_ACKS, 1)
@@ -52,14 +52,41 @@ def decide(
     If ``body`` identifies topics by id, their names are filled in. The name of a topic with an
     unknown id stays empty.
     """
-    version, connection, transactional_id = (
-        request.version,
-        request.connection,
-        body.transactional_id,
-    )
+    writes, unvalidated, is_cached, is_plain = _check_partitions(broker, request, body, now_ms)
+    transactional_id = body.transactional_id
+    if is_plain and transactional_id is None:
+        return writes, is_cached
+    version = request.version
+    if unvalidated:
+        unvalidated = validate_inline(broker, request.connection, unvalidated, now_ms, version)
+    if transactional_id is None and _has_transactional_records(body):
+        for write in writes:
+            write.error = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+            write.log_start_offset = -1
+        return writes, True
+    if unvalidated or not is_cached:
+        return writes, False
+    # In older versions, a transactional batch can hide behind a partition's first one.
+    if transactional_id is None and version >= _FIRST_WITH_ONE_BATCH:
+        return writes, True
+    verifier = broker.transaction_verifier
+    return writes, transactions.verify_now(verifier, transactional_id, writes, version)
+
+
+def _check_partitions(
+    broker: ProduceServices, request: "Request", body: "ProduceRequest", now_ms: int
+) -> tuple[list[Write], list[Write], bool, bool]:
+    """Find each write's partition, and accept batches by their headers until one needs more.
+
+    Return all writes, those that are still to be validated, whether the ends of all logs are
+    cached, and whether the request is plain: all batches are accepted, and none is transactional.
+    """
+    version = request.version
+    trusted = request.connection.trusted_records
+    period = now_ms // PERIOD_MS
     writes: list[Write] = []
-    attributes, accepted_by_header, work, unfinished = 0, 0, 0, False
-    replicas, period = broker.replicas, now_ms // PERIOD_MS
+    unvalidated: list[Write] = []
+    is_cached = is_plain = True
     by_id = version >= _FIRST_WITH_TOPIC_IDS
     if by_id:
         for topic in body.topic_data:
@@ -70,7 +97,7 @@ def decide(
     for topic in body.topic_data:
         name = topic.name
         topic_error = transaction_error or _topic_error(request, body.acks, name, denied)
-        local = replicas.partitions_of(name) if topic_error is None else {}
+        local = broker.replicas.partitions_of(name) if topic_error is None else {}
         topic_id = topic.topic_id if by_id else None
         config: TopicConfig | None = None  # usually shared by the partitions of a topic
         for data in topic.partition_data:
@@ -89,40 +116,21 @@ def decide(
                 write.partition = partition
             else:
                 write.error = _partition_error(broker, write, topic_id, topic_error)
+                is_plain = False
                 continue
             if log.tail_cached_in != period and cold_tail(log, period):
-                unfinished = True
+                is_cached = False
             if log.config is not config:
                 config, rules = log.config, partition.append_rules
-            header = rules.try_fast_path(records, now_ms, version, connection.trusted_records)
-            if header is not None:
-                write.header = header
-                attributes |= header[ATTRIBUTES]
-                accepted_by_header += 1
-                continue
-            if work < RECORDS_PARSED_PER_TIME_SLICE_MAX:
-                work += validate_inline(connection, write, now_ms, version)
-            if write.validated is not None:
-                for header, _ in write.validated:
-                    attributes |= header[ATTRIBUTES]
-            elif write.error is None:
-                unfinished = True
-    if (
-        transactional_id is None
-        and (attributes & TRANSACTIONAL_MASK or accepted_by_header < len(writes))  # saves the scan
-        and _has_transactional_records(body)
-    ):
-        for write in writes:
-            write.error = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-            write.log_start_offset = -1
-        return writes, True
-    if unfinished:
-        return writes, False
-    if transactional_id is not None or attributes & TRANSACTIONAL_MASK:
-        return writes, transactions.verify_now(
-            broker.transaction_verifier, transactional_id, writes, version
-        )
-    return writes, True
+            # An earlier batch that is still to be validated may change the connection's trust.
+            header = None if unvalidated else rules.try_fast_path(records, now_ms, version, trusted)
+            write.header = header
+            if header is None:
+                unvalidated.append(write)
+                is_plain = False
+            elif header[ATTRIBUTES] & TRANSACTIONAL_MASK:
+                is_plain = False
+    return writes, unvalidated, is_cached, is_plain
 
 
 def _partition_error(

@@ -9,17 +9,22 @@ accepted by header and checksum once it has shown that its client encodes them c
 * ``ANY_COUNT`` after a correct batch of several records.
 * ``DISTRUSTED`` after any batch that was malformed or had to be corrected. Such a client may also
   write headers that are wrong but plausible, so all its later batches are parsed.
+
+The batches of a request are validated in order, so the outcome does not depend on which of them
+were left to a thread.
 """
 
 import asyncio
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
-from kavka.broker.produce.write import Write
+from kavka.broker.produce.write import ProduceServices, Write
+from kavka.broker.requests.conversions import share_trips
 from kavka.config.limits import RECORDS_PARSED_PER_TIME_SLICE_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.append_rules import ANY_COUNT
+from kavka.protocol.records.append_rules import ANY_COUNT, AppendRules
+from kavka.protocol.records.budget import RECORD_COST, UNLIMITED, Budget
 from kavka.protocol.records.compression import TooLargeToParse
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import ValidatedAppend, validate, validate_slow_path
@@ -27,38 +32,59 @@ from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
-    from kavka.broker.requests.conversions import Conversions
 
 log = get_logger("kavka.produce")
 
 DISTRUSTED: Final = -1
 
 _MALFORMED: Final = (ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
-_BYTES_PER_RECORD: Final = 128  # a record with many headers costs as much as several without
 
 
-def validate_inline(connection: "Connection", write: Write, now_ms: int, version: int) -> int:
-    """Validate one partition's records now, unless that is too expensive for the event loop.
+def validate_inline(
+    broker: ProduceServices,
+    connection: "Connection",
+    writes: list[Write],
+    now_ms: int,
+    version: int,
+) -> list[Write]:
+    """Validate as many writes as the event loop can afford now, and return the others.
 
-    The outcome is stored in ``write``: ``batches`` if the records are valid, ``error`` if they are
-    not, or ``needs_conversion`` if a thread must finish the job. Return the amount of work done, as
-    a number of parsed records.
+    The outcome is stored in each write: ``batches`` if the records are valid, or else ``error``.
+    If a thread must go on, the first returned write has ``needs_conversion`` set.
     """
-    records, rules = write.records, write.partition.append_rules
-    try:
-        validated = validate_slow_path(records, rules, now_ms, version, connection.trusted_records)
-    except KafkaError as error:
-        _reject(connection, write, error)
-        return len(records) // _BYTES_PER_RECORD
-    if validated.needs_conversion:
-        write.needs_conversion = True
-        return 0
-    _accept(connection, write, validated)
-    return validated.parsed and max(validated.parsed, len(records) // _BYTES_PER_RECORD)
+    work = 0  # in records
+    for done, write in enumerate(writes):
+        if work >= RECORDS_PARSED_PER_TIME_SLICE_MAX:
+            return writes[done:]
+        records, rules = write.records, write.partition.append_rules
+        trusted = connection.trusted_records
+        write.header = rules.try_fast_path(records, now_ms, version, trusted)
+        if write.header is not None:
+            continue
+        # A record with many headers costs as much as several without.
+        work_by_size = len(records) // RECORD_COST
+        try:
+            validated = validate_slow_path(records, rules, now_ms, version, trusted)
+            if validated.needs_conversion:
+                converted = broker.conversions.try_inline(
+                    _convert, records, rules, now_ms, version, trusted
+                )
+                if converted is None:
+                    write.needs_conversion = True
+                    return writes[done:]
+                validated = converted
+        except KafkaError as error:
+            _store(connection, write, error)
+            work += work_by_size
+        else:
+            _store(connection, write, validated)
+            if validated.parsed:
+                work += max(validated.parsed, work_by_size)
+    return []
 
 
 async def validate_rest(
-    conversions: "Conversions",
+    broker: ProduceServices,
     connection: "Connection",
     writes: Sequence[Write],
     now_ms: int,
@@ -66,72 +92,99 @@ async def validate_rest(
 ) -> None:
     """Validate the writes that have not been accepted or rejected yet.
 
-    Small writes are validated on the event loop, with pauses that let other requests run. Writes
-    that are large or need conversion are validated in a thread.
+    This happens on the event loop, with pauses that let other requests run, until a write needs a
+    thread. All later writes share its trip.
     """
-    work = 0
-    for write in writes:
-        if write.error is not None or write.batches is not None:
-            continue
-        # An earlier partition of this request may have earned the connection its trust.
-        rules = write.partition.append_rules
-        header = rules.try_fast_path(write.records, now_ms, version, connection.trusted_records)
-        if header is not None:
-            write.header = header
-            continue
-        if not write.needs_conversion:
-            work += validate_inline(connection, write, now_ms, version)
-        if write.needs_conversion:
-            try:
-                validated = await _convert(conversions, connection, write, now_ms, version)
-            except KafkaError as error:
-                _reject(connection, write, error)
-            else:
-                _accept(connection, write, validated)
-        elif work >= RECORDS_PARSED_PER_TIME_SLICE_MAX:
-            work = 0
+    rest = [write for write in writes if write.error is None and write.batches is None]
+    while rest:
+        if rest[0].needs_conversion:
+            await _validate_in_thread(broker, connection, rest, now_ms, version)
+            return
+        if rest := validate_inline(broker, connection, rest, now_ms, version):
             await asyncio.sleep(0)
 
 
-async def _convert(
-    conversions: "Conversions", connection: "Connection", write: Write, now_ms: int, version: int
-) -> ValidatedAppend:
+async def _validate_in_thread(
+    broker: ProduceServices,
+    connection: "Connection",
+    writes: Sequence[Write],
+    now_ms: int,
+    version: int,
+) -> None:
+    trusted = connection.trusted_records  # the thread's copy
+
+    def validate_next(write: Write, rules: AppendRules) -> ValidatedAppend | KafkaError:
+        nonlocal trusted
+        arguments = (write.records, rules, now_ms, version, trusted)
+        try:
+            validated = None if write.needs_conversion else validate_slow_path(*arguments)
+            if validated is None or validated.needs_conversion:
+                validated = _convert(*arguments, UNLIMITED)
+        except KafkaError as error:
+            trusted = _trust_after(trusted, error)
+            return _without_frames(error)
+        trusted = _trust_after(trusted, validated)
+        return validated
+
+    jobs = (partial(validate_next, write, write.partition.append_rules) for write in writes)
+    outcomes = await share_trips(broker.conversions.run, jobs, broker.clock.monotonic)
+    for write, outcome in zip(writes, outcomes, strict=True):
+        _store(connection, write, outcome)
+
+
+def _without_frames(error: KafkaError) -> KafkaError:
+    """Return ``error`` without its tracebacks, which keep the decompressed records in memory."""
+    error.__cause__ = error.__context__ = None
+    return error.with_traceback(None)
+
+
+@cache
+def _converter() -> Callable[[memoryview, AppendRules, int, int, Budget], ValidatedAppend]:
     from kavka.protocol.records.convert import convert_append  # keeps start-up fast
 
-    arguments = (write.records, write.partition.append_rules, now_ms, version)
+    return convert_append
+
+
+def _convert(
+    records: memoryview, rules: AppendRules, now_ms: int, version: int, trusted: int, budget: Budget
+) -> ValidatedAppend:
     try:
-        return await conversions.run(partial(convert_append, *arguments))
+        return _converter()(records, rules, now_ms, version, budget)
     except TooLargeToParse:
         # A batch that would be accepted later must not fail for being a connection's first.
-        if connection.trusted_records != DISTRUSTED:
-            by_header = validate(*arguments)
+        if trusted != DISTRUSTED:
+            by_header = validate(records, rules, now_ms, version)
             if not by_header.needs_conversion:
                 return by_header
         raise
 
 
-def _accept(connection: "Connection", write: Write, validated: ValidatedAppend) -> None:
-    write.validated = validated.batches
-    if validated.corrected:
-        _distrust(connection, write, "wrong max timestamp or offset deltas")
-    elif validated.parsed and connection.trusted_records not in (DISTRUSTED, ANY_COUNT):
-        several = any(header.records_count > 1 for header, _ in validated.batches)
-        connection.trusted_records = ANY_COUNT if several else 1
+def _trust_after(trusted: int, outcome: ValidatedAppend | KafkaError) -> int:
+    """Return a connection's ``trusted_records`` after a write with this outcome."""
+    if not isinstance(outcome, ValidatedAppend):
+        is_malformed = outcome.code in _MALFORMED and not isinstance(outcome, RecordsRejected)
+        return DISTRUSTED if is_malformed else trusted
+    if outcome.corrected:
+        return DISTRUSTED
+    if trusted in (ANY_COUNT, DISTRUSTED) or not outcome.parsed:
+        return trusted
+    several = any(header.records_count > 1 for header, _ in outcome.batches)
+    return ANY_COUNT if several else 1
 
 
-def _reject(connection: "Connection", write: Write, error: KafkaError) -> None:
-    write.reject_records(error)
-    if error.code in _MALFORMED and not isinstance(error, RecordsRejected):
-        _distrust(connection, write, str(error))
-
-
-def _distrust(connection: "Connection", write: Write, reason: str) -> None:
-    if connection.trusted_records != DISTRUSTED:
-        connection.trusted_records = DISTRUSTED
+def _store(connection: "Connection", write: Write, outcome: ValidatedAppend | KafkaError) -> None:
+    """Accept or reject a write, and update the trust in its connection."""
+    if isinstance(outcome, ValidatedAppend):
+        write.validated = outcome.batches
+    else:
+        write.reject_records(outcome)
+    before = connection.trusted_records
+    connection.trusted_records = _trust_after(before, outcome)
+    if connection.trusted_records == DISTRUSTED and before != DISTRUSTED:
         log.info(
             "Client sent an incorrect batch; all later batches on this connection will be "
             "fully validated: %s topic=%s peer=%s client_id=%.100r",
-            reason,
+            str(write.error or "wrong max timestamp or offset deltas"),
             write.topic,
             connection.peer,
             connection.client_id,

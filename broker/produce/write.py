@@ -17,6 +17,7 @@ from kavka.replication.partitions.partition import Partition
 from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
+    from kavka.broker.requests.conversions import Conversions
     from kavka.broker.transactions.verification import TransactionVerifier
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
@@ -43,6 +44,7 @@ class ProduceServices(RequestServices, AuthorizerProvider, Protocol):
     """The parts of the broker that this package uses."""
 
     config: "BrokerConfig"
+    conversions: "Conversions"
     transaction_verifier: "TransactionVerifier"
     metadata: "MetadataCache"
     replicas: "ReplicaManager"

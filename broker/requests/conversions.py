@@ -1,24 +1,81 @@
-"""A limit on how many message format conversions run in threads at the same time."""
+"""The choice of where records are decompressed and converted: on the event loop or in a thread.
+
+A trip to a thread costs several times as much as a small batch. Small jobs therefore run on the
+event loop, within one budget per iteration, and the other jobs of a request share a trip.
+"""
 
 import asyncio
-from collections.abc import Callable
-from typing import TypeVar
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable
+from typing import Final, TypeVar, TypeVarTuple
 
 from kavka.config.limits import CONCURRENT_CONVERSIONS_MAX
+from kavka.protocol.records.budget import Budget, OverBudget
 
 T = TypeVar("T")
+Arguments = TypeVarTuple("Arguments")
+
+INLINE_BYTES_MAX: Final = 192 * 1024  # per iteration of the event loop; about 2 ms
+TRIP_SECONDS: Final = 0.02  # after which other requests get the thread
 
 
 class Conversions:
-    """A limit on how many message format conversions a broker runs at the same time.
+    """The budget of a broker's event loop for conversions, and the threads for the rest.
 
-    The limit is needed because each conversion may decompress a whole batch into memory.
+    Few run at the same time, because each may decompress a whole batch into memory.
     """
 
     def __init__(self) -> None:
         self._slots = asyncio.Semaphore(CONCURRENT_CONVERSIONS_MAX)
+        self._in_threads = 0
+        self._budget: Budget | None = None  # None until this iteration needs it
+
+    def try_inline(
+        self, convert: Callable[[*Arguments, Budget], T], *arguments: *Arguments
+    ) -> T | None:
+        """Call ``convert`` with the arguments and the budget. Return None if it needs a thread."""
+        if self._in_threads:
+            return None  # each call of a codec would hand the GIL to the thread, and wait for it
+        if self._budget is None:
+            self._budget = Budget(INLINE_BYTES_MAX)
+            asyncio.get_running_loop().call_soon(self._end_iteration)
+        try:
+            return convert(*arguments, self._budget)
+        except OverBudget:
+            return None
+
+    def _end_iteration(self) -> None:
+        self._budget = None
 
     async def run(self, convert: Callable[[], T]) -> T:
         """Wait for a free slot, call ``convert`` in a thread, and return its result."""
         async with self._slots:
-            return await asyncio.get_running_loop().run_in_executor(None, convert)
+            self._in_threads += 1
+            try:
+                return await asyncio.get_running_loop().run_in_executor(None, convert)
+            finally:
+                self._in_threads -= 1
+
+
+async def share_trips(
+    run: Callable[[Callable[[], None]], Awaitable[None]],
+    jobs: Iterable[Callable[[], T]],
+    now: Callable[[], float],
+) -> list[T]:
+    """Call the jobs in order, in a thread of ``run``, and return their results.
+
+    One trip does all jobs, unless they take more than ``TRIP_SECONDS``.
+    """
+    waiting = deque(jobs)
+    results: list[T] = []
+
+    def trip() -> None:
+        end = now() + TRIP_SECONDS
+        while waiting:
+            results.append(waiting.popleft()())
+            if now() >= end:
+                break
+
+    while waiting:
+        await run(trip)
+    return results

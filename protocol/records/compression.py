@@ -14,13 +14,16 @@ of that limit. Each codec library is imported on first use.
 Most produced batches are never decompressed. :func:`has_usual_header` selects those that must be.
 """
 
+import sys
+import threading
 from collections.abc import Callable
-from functools import lru_cache
+from functools import cache, lru_cache
 from importlib import import_module
 from struct import Struct
 from typing import Any, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.budget import BLOCK_COST, UNLIMITED, Budget
 from kavka.protocol.records.crc import Buffer
 
 NONE: Final = 0
@@ -59,6 +62,7 @@ class _TooLarge(Exception):
     """
 
 
+@cache
 def _untyped(name: str) -> Any:
     """Import a codec library that has no usable type annotations."""
     return import_module(name)
@@ -69,6 +73,8 @@ def _untyped(name: str) -> Any:
 _GZIP_WBITS: Final = 31  # zlib's wbits value for a 15-bit window with a gzip wrapper
 _GZIP_CHUNK: Final = 64 * 1024  # small, because zlib copies the input that follows a member
 _GZIP_MAX_MEMBERS: Final = 1000
+_GZIP_DEFAULT_LEVEL: Final = 6
+_GZIP_BYTE_COST: Final = 16  # for compressing the least favourable data at the default level
 _GZIP_START: Final = b"\x1f\x8b\x08"  # the magic number and the deflate method
 
 
@@ -77,20 +83,24 @@ def _gzip_has_usual_header(head: bytes, size: int) -> bool:
     return head[:3] == _GZIP_START and head[3] <= 1
 
 
-def _gzip_compress(data: Buffer, level: int | None, magic: int) -> bytes:
+def _gzip_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
     import zlib
 
+    if level is not None and level > _GZIP_DEFAULT_LEVEL:
+        budget.require_unlimited()
+    budget.spend(len(data) * _GZIP_BYTE_COST)
     stream = zlib.compressobj(-1 if level is None else level, zlib.DEFLATED, _GZIP_WBITS)
     return stream.compress(data) + stream.flush()
 
 
-def _gzip_decompress(data: memoryview, limit: int, magic: int) -> bytes:
+def _gzip_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     import zlib
 
     parts: list[bytes] = []
     total = 0
     at = 0
     for _ in range(_GZIP_MAX_MEMBERS):
+        budget.spend(BLOCK_COST)
         stream = zlib.decompressobj(_GZIP_WBITS)
         pending: Buffer = b""
         while not stream.eof:
@@ -143,7 +153,7 @@ def _snappy_length(block: Buffer) -> tuple[int, int]:
     return 0, 0
 
 
-def _snappy_compress(data: Buffer, level: int | None, magic: int) -> bytes:
+def _snappy_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
     snappy = _untyped("snappy")
     view = memoryview(data)
     parts = [_XERIAL_HEADER]
@@ -167,13 +177,14 @@ def _snappy_block(block: memoryview, limit: int) -> bytes:
     return result
 
 
-def _snappy_decompress(data: memoryview, limit: int, magic: int) -> bytes:
+def _snappy_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     if bytes(data[:8]) != _XERIAL_MAGIC:
         return _snappy_block(data, limit)
     parts: list[bytes] = []
     total = 0
     at = 0
     while at < len(data):
+        budget.spend(BLOCK_COST)
         # the header of the first or a concatenated stream
         if bytes(data[at : at + 8]) == _XERIAL_MAGIC:
             at += len(_XERIAL_HEADER)
@@ -197,6 +208,7 @@ _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_DESCRIPTOR: Final = b"\x60\x40"  # version 1, independent blocks of up to 64 KiB
 _LZ4_BLOCK: Final = 64 * 1024
 _LZ4_BLOCK_SIZES: Final = {0x40: 1 << 16, 0x50: 1 << 18, 0x60: 1 << 20, 0x70: 1 << 22}  # by BD
+_LZ4_LARGE_BLOCK_BYTE_COST: Final = 16  # a byte can yield 255, though only by a quick copy
 _LZ4_UNCOMPRESSED: Final = 1 << 31  # flag in a block's size
 _LZ4_DEFAULT_LEVEL: Final = 9  # Kafka's default level, which selects the fast compressor (KIP-390)
 _LZ4_MIN_HIGH_LEVEL: Final = 3  # lower levels mean the fast compressor too
@@ -255,7 +267,7 @@ def _lz4_has_usual_header(head: bytes, size: int) -> bool:
     )
 
 
-def _lz4_compress(data: Buffer, level: int | None, magic: int) -> bytes:
+def _lz4_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
     """Compress ``data`` into an LZ4 frame.
 
     The frame is assembled here, because the frame writer of the cramjam library cannot combine fast
@@ -264,6 +276,7 @@ def _lz4_compress(data: Buffer, level: int | None, magic: int) -> bytes:
     lz4 = _untyped("cramjam").lz4
     options: dict[str, object] = {"store_size": False}
     if level is not None and level >= _LZ4_MIN_HIGH_LEVEL and level != _LZ4_DEFAULT_LEVEL:
+        budget.require_unlimited()
         options.update(mode="high_compression", compression=min(level, _LZ4_MAX_LEVEL))
     header = _LZ4_MAGIC + _LZ4_DESCRIPTOR
     parts: list[Buffer] = [header, bytes([lz4_header_checksum(header[4:] if magic else header)])]
@@ -279,7 +292,7 @@ def _lz4_compress(data: Buffer, level: int | None, magic: int) -> bytes:
     return b"".join(parts)
 
 
-def _lz4_frame_end(data: memoryview, first_block: int, flags: int) -> int:
+def _lz4_frame_end(data: memoryview, first_block: int, flags: int, budget: Budget) -> int:
     """Return the position at which the first LZ4 frame in ``data`` ends.
 
     Kafka's Java reader ignores any bytes after the first frame, but the cramjam library does not.
@@ -291,11 +304,12 @@ def _lz4_frame_end(data: memoryview, first_block: int, flags: int) -> int:
         (size,) = _UINT32_LE.unpack_from(data, at)
         if size == 0:
             return at + 4 + content_checksum
+        budget.spend(BLOCK_COST)
         at += 4 + (size & ~_LZ4_UNCOMPRESSED) + block_checksum
     raise ValueError("the LZ4 frame is truncated")
 
 
-def _lz4_decompress(data: memoryview, limit: int, magic: int) -> bytes:
+def _lz4_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     cramjam = _untyped("cramjam")
     if bytes(data[:4]) != _LZ4_MAGIC or len(data) < 7:
         raise ValueError("not an LZ4 frame")
@@ -303,7 +317,9 @@ def _lz4_decompress(data: memoryview, limit: int, magic: int) -> bytes:
     if not _lz4_is_supported(flags):
         raise ValueError("the LZ4 frame must have version 1 and use independent blocks")
     checksum_at = _lz4_checksum_at(flags)
-    frame: Buffer = data[: _lz4_frame_end(data, checksum_at + 1, flags)]
+    frame: Buffer = data[: _lz4_frame_end(data, checksum_at + 1, flags, budget)]
+    if data[5] != _LZ4_DESCRIPTOR[1]:  # the library expands a whole block, of up to 4 MiB
+        budget.spend(len(frame) * _LZ4_LARGE_BLOCK_BYTE_COST)
     if magic == 0:
         frame = bytearray(frame)
         frame[checksum_at] = lz4_header_checksum(bytes(data[4:checksum_at]))
@@ -326,6 +342,22 @@ _ZSTD_MAX_WINDOW: Final = 1 << 27  # bytes; the default limit of the Java and C 
 _ZSTD_CHUNK: Final = 1024  # a 4-byte block can expand to 128 KiB, so a chunk yields at most 32 MiB
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _ZSTD_MAX_WINDOW_CODE: Final = 17 << 3  # the window descriptor for _ZSTD_MAX_WINDOW
+_ZSTD_DEFAULT_LEVEL: Final = 3
+_ZSTD_KEPT_CONTEXT_MAX: Final = 4 << 20  # bytes; Java's default window takes 2 MiB
+
+
+class _ZstdContexts(threading.local):
+    """One thread's idle contexts. Creating one costs more than using it for a small batch.
+
+    A context is taken out while in use, and put back unless it has failed or grown large.
+    """
+
+    compressor: Any = None
+    level = _ZSTD_DEFAULT_LEVEL  # of the compressor
+    decompressor: Any = None
+
+
+_zstd_contexts: Final = _ZstdContexts()
 
 
 def _zstd_has_usual_header(head: bytes, size: int) -> bool:
@@ -337,20 +369,47 @@ def _zstd_has_usual_header(head: bytes, size: int) -> bool:
     return head[5] <= _ZSTD_MAX_WINDOW_CODE
 
 
-def _zstd_compress(data: Buffer, level: int | None, magic: int) -> bytes:
+def _zstd_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
     import zstandard
 
-    return zstandard.ZstdCompressor(level=3 if level is None else level).compress(data)
+    if level is None:
+        level = _ZSTD_DEFAULT_LEVEL
+    if level > _ZSTD_DEFAULT_LEVEL:
+        budget.require_unlimited()
+    idle = _zstd_contexts
+    compressor, idle.compressor = idle.compressor, None
+    if compressor is None or idle.level != level:
+        compressor = zstandard.ZstdCompressor(level=level)
+    result: bytes = compressor.compress(data)
+    if compressor.memory_size() <= _ZSTD_KEPT_CONTEXT_MAX:
+        idle.compressor, idle.level = compressor, level
+    return result
 
 
-def _zstd_decompress(data: memoryview, limit: int, magic: int) -> bytes:
+def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     import zstandard
 
-    decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
+    idle = _zstd_contexts
+    decompressor, idle.decompressor = idle.decompressor, None
+    if decompressor is None:
+        decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
+    if budget is not UNLIMITED:
+        # Only this reader stops at a size. It overlooks truncation, so its output is not used.
+        reader = decompressor.stream_reader(data, read_across_frames=True)
+        if len(reader.read(limit + 1)) > limit:
+            raise _TooLarge
+    result = _zstd_frames(decompressor, data, limit, budget)
+    if decompressor.memory_size() <= _ZSTD_KEPT_CONTEXT_MAX:
+        idle.decompressor = decompressor
+    return result
+
+
+def _zstd_frames(decompressor: Any, data: memoryview, limit: int, budget: Budget) -> bytes:
     parts: list[bytes] = []
     total = 0
     at = 0
     while True:
+        budget.spend(BLOCK_COST)
         stream = decompressor.decompressobj()
         while not stream.eof:
             if at >= len(data):
@@ -368,8 +427,8 @@ def _zstd_decompress(data: memoryview, limit: int, magic: int) -> bytes:
 
 # ------------------------------------------------------------------------------------------------
 
-_Compress = Callable[[Buffer, int | None, int], bytes]
-_Decompress = Callable[[memoryview, int, int], bytes]
+_Compress = Callable[[Buffer, int | None, int, Budget], bytes]
+_Decompress = Callable[[memoryview, int, int, Budget], bytes]
 
 _CODECS: Final[dict[int, tuple[_Compress, _Decompress]]] = {
     GZIP: (_gzip_compress, _gzip_decompress),
@@ -377,6 +436,7 @@ _CODECS: Final[dict[int, tuple[_Compress, _Decompress]]] = {
     LZ4: (_lz4_compress, _lz4_decompress),
     ZSTD: (_zstd_compress, _zstd_decompress),
 }
+_LIBRARIES: Final = {GZIP: "zlib", SNAPPY: "snappy", LZ4: "cramjam", ZSTD: "zstandard"}
 _HEADER_CHECKS: Final = {
     GZIP: _gzip_has_usual_header,
     SNAPPY: _snappy_has_usual_header,
@@ -397,24 +457,32 @@ def has_usual_header(codec: int, data: memoryview, at: int = 0) -> bool:
     return size >= _SHORTEST and _HEADER_CHECKS[codec](data[at : at + _HEAD_BYTES].tobytes(), size)
 
 
-def compress(codec: int, data: Buffer, level: int | None = None, magic: int = 2) -> bytes:
+def compress(
+    codec: int, data: Buffer, level: int | None = None, magic: int = 2, budget: Budget = UNLIMITED
+) -> bytes:
     """Compress ``data`` for a batch of format ``magic``.
 
     ``level`` is on the codec's own scale (gzip -1 to 9, lz4 1 to 17, zstd -131072 to 22; snappy has
-    no levels). None selects the codec's default.
+    no levels). None selects the codec's default. A limited ``budget`` allows no slower level.
     """
     if codec == NONE:
         return bytes(data)
     assert codec in _CODECS, codec
     assert codec != ZSTD or magic == 2, "zstd exists only in record batches"
-    return _CODECS[codec][0](data, level, magic)
+    if _LIBRARIES[codec] not in sys.modules:
+        budget.require_unlimited()  # for the import
+    budget.spend(BLOCK_COST + len(data))
+    return _CODECS[codec][0](data, level, magic, budget)
 
 
-def decompress(codec: int, data: Buffer, limit: int, magic: int = 2) -> bytes:
+def decompress(
+    codec: int, data: Buffer, limit: int, magic: int = 2, budget: Budget = UNLIMITED
+) -> bytes:
     """Decompress a batch's records to at most ``limit`` bytes.
 
     Raises KafkaError CORRUPT_MESSAGE if the stream is corrupt, truncated or larger than ``limit``,
-    and UNSUPPORTED_COMPRESSION_TYPE if format ``magic`` does not have the codec.
+    and UNSUPPORTED_COMPRESSION_TYPE if format ``magic`` does not have the codec. With a limited
+    ``budget``, a stream that fails raises OverBudget instead, because its cost is unknown.
     """
     assert limit >= 0, limit  # zlib treats a limit below 1 as unlimited
     if codec == NONE:
@@ -428,14 +496,20 @@ def decompress(codec: int, data: Buffer, limit: int, magic: int = 2) -> bytes:
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"codec {codec} does not exist in message format {magic}",
         )
+    if _LIBRARIES[codec] not in sys.modules:
+        budget.require_unlimited()  # for the import
     try:
-        return _CODECS[codec][1](memoryview(data), limit, magic)
+        result = _CODECS[codec][1](memoryview(data), min(limit, budget.left), magic, budget)
     except _TooLarge:
+        budget.require_unlimited()
         raise TooLargeToParse(
             ErrorCode.CORRUPT_MESSAGE,
             f"the {NAMES[codec]} records exceed {limit} bytes when decompressed",
         ) from None
     except Exception as error:  # every codec library has its own exception classes
+        budget.require_unlimited()
         raise KafkaError(
             ErrorCode.CORRUPT_MESSAGE, f"the {NAMES[codec]} records cannot be decompressed: {error}"
         ) from error
+    budget.spend(len(result))
+    return result

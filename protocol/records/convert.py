@@ -1,6 +1,7 @@
 """Up-conversion and down-conversion between message formats, and recompression.
 
-These functions are stateless and slow, so callers run them off the event loop.
+These functions are stateless and slow, so callers run them off the event loop, or with a
+:class:`Budget`. If they raise OverBudget, their input is unchanged.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,15 +11,22 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as v2
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
+    HEADER_SIZE,
     LOG_APPEND_TIME,
     TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
     BatchHeader,
     iter_batches,
     read_header,
-    records_payload,
 )
-from kavka.protocol.records.compression import ZSTD, compress
+from kavka.protocol.records.budget import (
+    BATCH_COST,
+    REBUILT_BYTE_COST,
+    RECORD_COST,
+    UNLIMITED,
+    Budget,
+)
+from kavka.protocol.records.compression import ZSTD, compress, decompress
 from kavka.protocol.records.crc import Buffer
 from kavka.protocol.records.legacy import (
     as_record,
@@ -39,9 +47,9 @@ from kavka.protocol.records.validate import (
 )
 
 
-def _assemble(payload: bytes, header: BatchHeader, codec: int, level: int | None) -> bytes:
+def _assemble(compressed: bytes, header: BatchHeader, codec: int) -> bytes:
     return v2.assemble_batch(
-        compress(codec, payload, level),
+        compressed,
         base_offset=header.base_offset,
         attributes=header.attributes & TRANSACTIONAL_MASK | codec,
         last_offset_delta=header.last_offset_delta,
@@ -109,20 +117,27 @@ def _one_batch(
 
 
 def convert_append(
-    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int
+    data: memoryview,
+    rules: AppendRules,
+    now_ms: int,
+    produce_version: int,
+    budget: Budget = UNLIMITED,
 ) -> ValidatedAppend:
-    """Validate and convert produced records that are too slow to process on the event loop.
+    """Validate and convert produced records that need more than a short scan.
 
     Call this when ``validate.validate`` returns a result with ``needs_conversion`` set. This
     function validates every record, rebuilds the batches that cannot be stored as they were sent,
     and checks the size of the rebuilt batches. It takes the same arguments and raises the same
     errors as ``validate``.
     """
+    budget.spend(BATCH_COST + len(data))
     try:
         entries = list(iter_batches(data))
         if all(magic >= 2 for _, _, magic in entries):
-            return _convert_batches([data[p : p + size] for p, size, _ in entries], rules, now_ms)
-        batch = _convert_message_sets(data, entries, rules, now_ms)
+            return _convert_batches(
+                [data[p : p + size] for p, size, _ in entries], rules, now_ms, budget
+            )
+        batch = _convert_message_sets(data, entries, rules, now_ms, budget)
     except KafkaError as error:
         error.code = error_code_for_version(produce_version, error.code)
         raise
@@ -130,37 +145,47 @@ def convert_append(
 
 
 def _convert_batches(
-    views: Sequence[memoryview], rules: AppendRules, now_ms: int
+    views: Sequence[memoryview], rules: AppendRules, now_ms: int, budget: Budget
 ) -> ValidatedAppend:
     """Validate the records of ``views``, and rebuild the batches that cannot be stored as sent.
 
     Each view is one batch whose header has already been validated. The decompression limit applies
     to all batches together.
     """
+    if len(views) > 1:
+        budget.require_unlimited()  # each is changed in place, so the work cannot be repeated
     if sum(read_header(view).records_count for view in views) > CONVERTED_RECORDS_MAX:
         raise too_many_records()
     remaining = rules.decompressed_limit
     result = ValidatedAppend([], reported_time(rules, now_ms))
     for view in views:
         header = read_header(view)
-        payload = records_payload(view, 0, header, remaining)
+        budget.spend(header.records_count * RECORD_COST)
+        codec, body = header.codec, view[HEADER_SIZE:]
+        payload = decompress(codec, body, remaining, 2, budget) if codec else bytes(body)
         remaining = max(remaining - len(payload), 0)
-        facts = check_records(payload, header, rules, now_ms)
+        facts = check_records(payload, header, rules, now_ms, budget)
         result.note_parsed(header, facts)
-        result.batches.append(_convert_batch(view, payload, facts, rules, now_ms))
+        result.batches.append(_convert_batch(view, payload, facts, rules, now_ms, budget))
     return result
 
 
 def _convert_batch(
-    data: memoryview, payload: bytes, facts: RecordFacts, rules: AppendRules, now_ms: int
+    data: memoryview,
+    payload: bytes,
+    facts: RecordFacts,
+    rules: AppendRules,
+    now_ms: int,
+    budget: Budget,
 ) -> tuple[BatchHeader, memoryview]:
     header = read_header(data)
     codec = header.codec if rules.codec is None else rules.codec
     if facts.sequential and codec == header.codec:
         return finalize_timestamp(data, header, facts.max_timestamp, rules, now_ms)
     if facts.sequential:
-        rebuilt = _assemble(payload, header, codec, rules.level)
+        rebuilt = _assemble(compress(codec, payload, rules.level, 2, budget), header, codec)
     else:
+        budget.require_unlimited()
         create_time = header._replace(attributes=header.attributes & ~TIMESTAMP_TYPE_MASK)
         rebuilt = v2.build_batch(
             _renumbered(v2.parse_records(payload, create_time)),
@@ -190,9 +215,14 @@ def _checked(records: Iterable[Record], checks: RecordChecks) -> Iterator[Record
 
 
 def _convert_message_sets(
-    data: memoryview, entries: list[tuple[int, int, int]], rules: AppendRules, now_ms: int
+    data: memoryview,
+    entries: list[tuple[int, int, int]],
+    rules: AppendRules,
+    now_ms: int,
+    budget: Budget,
 ) -> tuple[BatchHeader, memoryview]:
     """Up-convert legacy message sets, and any record batches among them, into one batch."""
+    budget.spend(len(data) * REBUILT_BYTE_COST)
     for pos, size, magic in entries:
         if size > rules.max_message_bytes:
             raise too_large(size, rules)
@@ -204,9 +234,12 @@ def _convert_message_sets(
                 ErrorCode.INVALID_TIMESTAMP,
                 "producers should not set the timestamp type to LogAppendTime",
             )
+    sent_codec = _outer_codec(data)
+    if sent_codec or rules.codec:
+        budget.require_unlimited()
     rebuilt = _one_batch(
         _checked(_all_records(data, rules.decompressed_limit), RecordChecks(rules, now_ms)),
-        _outer_codec(data) if rules.codec is None else rules.codec,
+        sent_codec if rules.codec is None else rules.codec,
         rules.timestamp_type,
         now_ms,
         rules.level,

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import UNBOUNDED, AppendRules
 from kavka.protocol.records.batch import CREATE_TIME, NO_TIMESTAMP, BatchHeader
+from kavka.protocol.records.budget import HEADER_COST, UNLIMITED, Budget
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, wrap_int64
 
 MAX_RECORD_ERRORS: Final = 100  # maximum record errors reported per batch
@@ -93,12 +94,13 @@ class RecordChecks:
 
 
 def check_records(
-    payload: bytes, header: BatchHeader, rules: AppendRules, now_ms: int
+    payload: bytes, header: BatchHeader, rules: AppendRules, now_ms: int, budget: Budget = UNLIMITED
 ) -> RecordFacts:
     """Validate the decompressed records of a batch, including all lengths, without decoding them.
 
     Raises KafkaError INVALID_RECORD for malformed records, and RecordsRejected for records that
-    violate the topic's configuration.
+    violate the topic's configuration. ``budget`` is charged for the records' headers, whose number
+    the caller cannot know.
     """
     checks = RecordChecks(rules, now_ms)
     needs_key, earliest, latest = checks.needs_key, checks.earliest, checks.latest
@@ -150,7 +152,7 @@ def check_records(
             raw = payload[at]
             at += 1
             if raw:
-                at = _skip_headers(payload, at, end, raw)
+                at = _skip_headers(payload, at, end, raw, budget)
             if at != end:
                 raise invalid("a record's length does not match its fields")
             if (needs_key and not has_key) or not earliest <= timestamp <= latest:
@@ -165,7 +167,7 @@ def check_records(
     return RecordFacts(max_timestamp, sequential)
 
 
-def _skip_headers(payload: bytes, at: int, end: int, raw: int) -> int:
+def _skip_headers(payload: bytes, at: int, end: int, raw: int, budget: Budget) -> int:
     """Skip a record's headers, and return the position after them.
 
     The headers start with their count, a varint. The caller has already read the first byte of that
@@ -175,6 +177,7 @@ def _skip_headers(payload: bytes, at: int, end: int, raw: int) -> int:
         raw, at = long_varint(payload, at, raw, 5)
     if raw & 1 or raw >> 1 > (end - at) >> 1:
         raise invalid("a record has an invalid header count")
+    budget.spend((raw >> 1) * HEADER_COST)
     for _ in range(raw >> 1):
         raw = payload[at]
         at += 1

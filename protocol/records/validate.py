@@ -15,7 +15,7 @@ and ``LogValidator``), but Kavka avoids reading the records where it can. In the
 
 Small uncompressed batches are parsed inline. Batches that are larger or need decompression,
 recompression or up-conversion from formats 0 and 1 are only marked with :attr:`needs_conversion`.
-:func:`kavka.protocol.records.convert.convert_append` then processes them off the event loop.
+:func:`kavka.protocol.records.convert.convert_append` then processes them.
 """
 
 from collections.abc import Sequence
@@ -53,7 +53,7 @@ from kavka.protocol.records.record import MIN_RECORD_SIZE
 from kavka.protocol.records.record_checks import RecordFacts, check_records, invalid
 
 INLINE_WALK_BYTES: Final = 32 * 1024
-INLINE_WALK_RECORDS: Final = 200  # about 0.2 ms of parsing; more is done off the event loop
+INLINE_WALK_RECORDS: Final = 200  # about 0.2 ms of parsing; more is left to convert_append
 
 _FIRST_MAGIC_2_VERSION: Final = 3  # from this Produce version on: exactly one batch, in format 2
 _NEWER_CODES: Final = (ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)

@@ -238,8 +238,8 @@ def test_only_the_first_batches_of_a_correct_client_are_parsed(client, topic, pa
     assert sum(runs) == 5
 
 
-def test_large_and_compressed_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> None:
-    for sent in (batch(), batch(5000), batch(codec=GZIP)):
+def test_large_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> None:
+    for sent in (batch(), batch(5000), batch(5000, codec=GZIP)):
         with connect(broker) as client:
             assert not error_of(client, topic, sent)
     loop_thread, *others = (thread for _, thread in parsed)
