@@ -108,63 +108,93 @@ def check_records(
     max_timestamp = NO_TIMESTAMP
     sequential = True
     size = len(payload)
+    last_delta = -1
     at = 0
+    # Varints of one and two bytes are decoded inline, because a call costs as much as a field.
     try:
-        for index in range(header.records_count):
+        for zigzag_index in range(0, 2 * header.records_count, 2):
             raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 5)
+            if raw < 0x80:
+                at += 1
+            elif (byte := payload[at + 1]) < 0x80:
+                raw += (byte - 1) * 0x80
+                at += 2
+            else:
+                raw, at = long_varint(payload, at + 1, raw, 5)
             end = at + (raw >> 1)
             if raw & 1 or end > size:
                 raise invalid("a record does not fit into its batch")
             at += 1  # attributes
+
             raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 10)
-            timestamp = first_timestamp + ((raw >> 1) ^ -(raw & 1))
-            if not INT64_MIN <= timestamp <= INT64_MAX:
-                timestamp = wrap_int64(timestamp)
+            if raw < 0x80:
+                at += 1
+            elif (byte := payload[at + 1]) < 0x80:
+                raw += (byte - 1) * 0x80
+                at += 2
+            else:
+                raw, at = long_varint(payload, at + 1, raw, 10)
+            if raw != last_delta:  # neighbours usually share their timestamp
+                last_delta = raw
+                timestamp = first_timestamp + ((raw >> 1) ^ -(raw & 1))
+                if not INT64_MIN <= timestamp <= INT64_MAX:
+                    timestamp = wrap_int64(timestamp)
+                is_in_bounds = earliest <= timestamp <= latest
+                if timestamp > max_timestamp:
+                    max_timestamp = timestamp
+
             raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 5)
-            if raw != index << 1:
+            if raw < 0x80:
+                at += 1
+            elif (byte := payload[at + 1]) < 0x80:
+                raw += (byte - 1) * 0x80
+                at += 2
+            else:
+                raw, at = long_varint(payload, at + 1, raw, 5)
+            if raw != zigzag_index:
                 sequential = False
+
             raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 5)
+            if raw < 0x80:
+                at += 1
+            elif (byte := payload[at + 1]) < 0x80:
+                raw += (byte - 1) * 0x80
+                at += 2
+            else:
+                raw, at = long_varint(payload, at + 1, raw, 5)
             has_key = not raw & 1
             if has_key:
                 at += raw >> 1
             elif raw != 1:
                 raise invalid("a key has a negative size")
+
             raw = payload[at]
-            at += 1
-            if raw >= 0x80:
-                raw, at = long_varint(payload, at, raw, 5)
+            if raw < 0x80:
+                at += 1
+            elif (byte := payload[at + 1]) < 0x80:
+                raw += (byte - 1) * 0x80
+                at += 2
+            else:
+                raw, at = long_varint(payload, at + 1, raw, 5)
             if not raw & 1:
                 at += raw >> 1
             elif raw != 1:
                 raise invalid("a value has a negative size")
+
             raw = payload[at]
             at += 1
             if raw:
                 at = _skip_headers(payload, at, end, raw, budget)
             if at != end:
                 raise invalid("a record's length does not match its fields")
-            if (needs_key and not has_key) or not earliest <= timestamp <= latest:
-                checks.check(index, timestamp, has_key)
-            if timestamp > max_timestamp:
-                max_timestamp = timestamp
+            if (not has_key and needs_key) or not is_in_bounds:
+                checks.check(zigzag_index >> 1, timestamp, has_key)
     except IndexError:
         raise invalid("a record is truncated") from None
     if at != size:
         raise invalid("bytes are left after a batch's last record")
     checks.finish()
-    return RecordFacts(max_timestamp, sequential)
+    return tuple.__new__(RecordFacts, (max_timestamp, sequential))
 
 
 def _skip_headers(payload: bytes, at: int, end: int, raw: int, budget: Budget) -> int:
