@@ -8,6 +8,7 @@ import pytest
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.network.connection import Connection
+from kavka.broker.requests import conversions
 from kavka.protocol import headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import (
@@ -78,7 +79,8 @@ class Script:
             partition = self._random.randrange(PARTITIONS)
             acks = self.acks
             if kind == "plain":
-                records = batch(self._random.randint(1, 4), self._random.choice([20, 900, 9000]))
+                shape = self._random.randint(1, 4), self._random.choice([20, 900, 9000])
+                records = batch(*shape, codec=number % 5 if self.version >= 7 else 0)
             elif kind == "idempotent":
                 records = self._idempotent_batch(partition)
             elif acks == 0:
@@ -175,6 +177,7 @@ def test_pipelined_requests_get_the_same_result_on_both_paths(
             log = log_of(client, f"together{seed:04}")
         with monkeypatch.context() as patch, connect(broker) as client:
             patch.setattr(Connection, "allows_fast_path", False)
+            patch.setattr(conversions, "INLINE_BYTES_MAX", 0)
             one_by_one = Script(seed)
             one_by_one.build(f"onebyone{seed:04}", normal_id)
             expected = one_by_one.play(client, False)
