@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from itertools import count
 
 import pytest
+from confluent_kafka import Producer
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.requests import conversions
@@ -30,6 +31,7 @@ from kavka.protocol.records.budget import Budget, OverBudget
 from kavka.protocol.records.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress, decompress
 from kavka.protocol.records.legacy import build_message_set
 from kavka.storage.directories.disk import WatchedPool
+from tests.support.broker_process import wait_for
 from tests.support.scale import scaled
 from tests.support.wire import produce_request
 from tests.unit.broker.fetch.harness import connect
@@ -213,6 +215,24 @@ def test_a_fetch_of_an_old_format_shares_its_trips(broker, trips, codec, size, e
         found = fetched(client, topic, [0] * 10, 3)
     assert found == [(0, build_message_set(items, 1, codec=codec)) for items in contents]
     assert trips == [WatchedPool] + [Conversions] * expected
+
+
+def test_each_partition_of_an_old_fetch_skips_its_markers_or_fails_alone(broker):
+    with connect(broker) as client:
+        topic = new_topic(client, {})
+        producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": topic})
+        producer.init_transactions(30)
+        producer.begin_transaction()
+        producer.produce(topic, b"value", partition=1)
+        producer.commit_transaction(30)
+        wait_for("the marker", lambda: fetched(client, topic, [0, 1], 11)[1][1])
+        for index, codec in enumerate((ZSTD, NONE, NONE)):
+            client.produce(topic, batch(records(1), codec), partition=index, version=9)
+        request = fetch_request(topic, [0, 1, 0], each=100)  # room for one batch
+        failed, after_marker, plain = client.call(request, FetchResponse, 3).responses[0].partitions
+    assert failed.error_code == ErrorCode.UNSUPPORTED_COMPRESSION_TYPE
+    assert after_marker.records == build_message_set([records(1)[0]._replace(offset=2)], 1)
+    assert plain.records == build_message_set(records(1), 1)
 
 
 def test_all_connections_share_the_budget_of_an_iteration(broker, monkeypatch):
