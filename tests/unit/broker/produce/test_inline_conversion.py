@@ -151,7 +151,7 @@ def random_records(rng, version):
 
 
 def play(broker, seed, per_request):
-    """Pipeline random writes. Return their results, and the logs in an old and the current format."""
+    """Pipeline random writes. Return their results, and the logs in formats 1 and 2."""
     rng = random.Random(seed)
     version = (9, 2, 7)[seed // len(TOPIC_SETTINGS) % 3]
     results = []
