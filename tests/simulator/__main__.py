@@ -5,7 +5,6 @@ the event trace. ``--plain`` disables all traits, which halves the time per sche
 ``--suspicions`` adds wrong suspicions to every schedule. ``--restores`` restores disks from
 snapshots, and wipes or restores ZooKeeper.
 ``--cut-offs`` silences brokers, and cuts them off from ZooKeeper or from each other.
-``--recreations`` deletes and recreates a topic in every schedule.
 ``--damage`` damages records on one broker, and ``--scrubs`` runs similar plans without damage.
 ``--compacted`` copies, stops and damages the replicas of a compacted topic.
 ``--outages`` lets the outages of those replicas overlap, with unreplicated records.
@@ -26,7 +25,6 @@ PLANS = {
     "--suspicions": Plan.suspecting,
     "--cut-offs": Plan.cutting_off,
     "--restores": Plan.restoring,
-    "--recreations": Plan.with_recreations,
     "--damage": Plan.damaging,
     "--scrubs": Plan.scrubbing,
 }

@@ -129,12 +129,6 @@ class Plan(NamedTuple):
         return plan._replace(silent_host=True, lost_zookeeper=True, lost_peers=True)
 
     @classmethod
-    def with_recreations(cls, seed: int) -> "Plan":
-        """Return a plan that recreates a topic. One in two also cuts off brokers."""
-        plan = cls.cutting_off(seed // 2) if seed % 2 else cls.of(seed)
-        return plan._replace(recreating=True)
-
-    @classmethod
     def restoring(cls, seed: int) -> "Plan":
         """Return a plan that restores disks and ZooKeeper. One in three also has random traits."""
         plan = cls.of(seed) if seed % 3 == 2 else cls.plain(seed)
