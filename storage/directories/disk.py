@@ -128,6 +128,7 @@ class Disk:
         self._fast_at = float("-inf")  # when a probe last ended in good time
         self._removals = 1  # the previous process may have left one unsynced
         self._synced_removals = 0
+        self.has_new_removals = False  # since the last attempt to sync them
 
     def stop(self) -> None:
         """Finish the submitted jobs and stop the threads. *Blocks.*"""
@@ -141,6 +142,7 @@ class Disk:
     def note_removal(self) -> None:
         """Record that a partition's directory was renamed in order to remove it."""
         self._removals += 1
+        self.has_new_removals = True
 
     @property
     def has_unsynced_removals(self) -> bool:
@@ -150,6 +152,7 @@ class Disk:
     def sync_removals(self) -> asyncio.Future[None]:
         """Make the removals so far durable. The future may raise OSError."""
         removals = self._removals
+        self.has_new_removals = False
 
         def sync() -> None:
             if self._synced_removals < removals:

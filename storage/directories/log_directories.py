@@ -308,12 +308,12 @@ class LogDirectories:
             self.failed(directory, error)
 
     def sync_directories(self, synced: Callable[[], None]) -> None:
-        """Make the deletion of partitions durable in all online directories, then call ``synced``.
+        """Make the deletion of partitions durable, then call ``synced``.
 
         Only directories with unsynced deletions are waited for. A caller that has given up on a
         slow disk therefore succeeds when it tries again.
         """
-        due = [each for each in self.online() if self._disks[each.path].has_unsynced_removals]
+        due = [each for each in self if self._needs_sync(each)]
         if not due:
             synced()
             return
@@ -326,6 +326,13 @@ class LogDirectories:
 
         syncs = (self._disks[each.path].sync_removals() for each in due)
         asyncio.gather(*syncs, return_exceptions=True).add_done_callback(done)
+
+    def _needs_sync(self, directory: LogDirectory) -> bool:
+        disk = self._disks[directory.path]
+        if directory.offline is None:
+            return disk.has_unsynced_removals
+        # Its disk may still work. If not, further attempts would delay deletions on other disks.
+        return disk.has_new_removals
 
     # -- slow and stalled disks ---------------------------------------------------------------
 

@@ -8,12 +8,61 @@ import pytest
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.log.topic_id import PARTITION_METADATA, write_topic_id
-from tests.simulator.blackouts.client import Client
+from tests.simulator.blackouts.client import SYNCED, Client
 from tests.simulator.blackouts.site import Site
 
 pytestmark = pytest.mark.simulator
 
 TP = TopicPartition("t", 0)
+
+
+def fail_directory(node):
+    logs = node.process.broker.logs
+    node.process.stop = node.process.loop.create_future  # postpones the operator's restart
+    error = OSError(errno.EIO, os.strerror(errno.EIO))
+    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(TP), error)
+
+
+def delete_topic(site):
+    deletion = k20.DeleteTopicsRequest(topic_names=["t"], timeout_ms=2000)
+    site.run(Client(site).call(None, deletion, k20.DeleteTopicsResponse, 4))
+
+
+def test_a_deletion_in_an_offline_directory_survives_a_power_loss():
+    site = Site(1, 0, log_dirs="/data,/more")
+    client, node = Client(site), site.nodes[1]
+    site.run(client.create("t", SYNCED))
+    site.run(client.produce("t", b"old"))
+    fail_directory(node)
+    delete_topic(site)
+    site.run(client.create("t", SYNCED))
+    site.run(client.produce("t", b"new"))
+    site.cut_power("coordinators")
+    site.power_on()
+    site.wait_until_ready()
+    assert site.run(client.read("t")) == [b"new"]
+
+
+def test_a_disk_that_cannot_sync_is_not_asked_again_for_other_deletions(monkeypatch):
+    site = Site(1, 0, log_dirs="/data,/more")
+    client, node = Client(site), site.nodes[1]
+    site.run(client.create("t", {}))
+    fail_directory(node)
+    site.sleep(1)
+    sync_dir = node.fs.sync_dir
+    failures = []
+
+    def sync_unless_failed(path):
+        if path == "/data":
+            failures.append(path)
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        sync_dir(path)
+
+    monkeypatch.setattr(node.fs, "sync_dir", sync_unless_failed)
+    delete_topic(site)
+    site.run(client.create("t", {}))
+    delete_topic(site)
+    assert len(failures) == 1
 
 
 @pytest.mark.parametrize(
@@ -33,12 +82,8 @@ def test_the_broker_starts_if_the_topic_ids_leave_one_log(old_id, new_id, starts
     ids = {"deleted": site.run(client.create("t", {}))}
     site.run(client.produce("t", b"old"))
     old_path = node.log(TP).directory
-    logs = node.process.broker.logs
-    node.process.stop = node.process.loop.create_future  # postpones the operator's restart
-    error = OSError(errno.EIO, os.strerror(errno.EIO))
-    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(TP), error)
-    deletion = k20.DeleteTopicsRequest(topic_names=["t"], timeout_ms=2000)
-    site.run(client.call(None, deletion, k20.DeleteTopicsResponse, 4))
+    fail_directory(node)
+    delete_topic(site)
     ids["current"] = site.run(client.create("t", {}))
     site.run(client.produce("t", b"new"))
     new_path = node.log(TP).directory
