@@ -216,11 +216,14 @@ class Fetcher:
             return
         number, request = requested
         settings = self._settings
+        # Nothing can be pipelined until the session is open. If this request waited for records,
+        # so would the acknowledgements of the partitions whose flush ends meanwhile.
+        would_delay_acks = self._session.is_reopening and self.partitions.any_flushing()
         self._in_flight += 1
         connection.exchange(
             FetchRequest(
                 replica_id=settings.node_id,
-                max_wait_ms=settings.wait_max_ms,
+                max_wait_ms=0 if would_delay_acks else settings.wait_max_ms,
                 min_bytes=settings.min_bytes,
                 max_bytes=settings.max_bytes,
                 session_id=request.session_id,

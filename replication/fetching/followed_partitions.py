@@ -174,6 +174,10 @@ class FollowedPartitions:
         self._changed[state.topic_partition] = None  # or the leader would resend the records
         self._context.replicas.sync(state.partition, partial(self._settled, state))
 
+    def any_flushing(self) -> bool:
+        """Return whether a partition is left out of fetches until its flush ends."""
+        return any(state.stage is FetchStage.SETTLE for state in self._states.values())
+
     def _settled(self, state: PartitionFetchState) -> None:
         if not self.is_at(state, FetchStage.SETTLE):
             return

@@ -63,6 +63,11 @@ class FetchSessionHandler:
         """Whether the next request is a full one, which lists all partitions."""
         return self._epoch == FIRST_EPOCH
 
+    @property
+    def is_reopening(self) -> bool:
+        """Whether a full request replaces a session, so that the leader will likely grant one."""
+        return self.is_full and self._id != NO_SESSION
+
     def request(
         self,
         fetchable: Mapping[TopicPartition, PartitionFetchParams],

@@ -15,6 +15,7 @@ from kavka.protocol.messages.k01_fetch import (
     FetchTopic,
     PartitionData,
 )
+from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
@@ -49,6 +50,32 @@ def test_acks_all_with_synchronous_flush_does_not_wait_for_the_fetch_timeout() -
     for tp in cluster.tps:
         for number in cluster.nodes:
             assert cluster.log(number, tp).recovery_point == cluster.log(number, tp).log_end_offset
+
+
+def test_flushing_all_partitions_at_once_does_not_wait_for_the_fetch_timeout() -> None:
+    """The fetch session is then empty, and the first flush that ends opens a new one."""
+    cluster = Cluster(
+        partitions=12,
+        log_flush_interval_messages="1",
+        replica_fetch_wait_max_ms="5000",
+        replica_socket_timeout_ms="30000",
+        replica_lag_time_max_ms="30000",
+    )
+    cluster.world.run(cluster.world.now + 11)  # until the first sessions have all partitions
+    process = cluster.nodes[1].process
+    replicas = process.broker.replicas
+    led = [tp for tp in cluster.tps if replicas.partition(*tp).is_leader]
+    assert len(led) > 1
+
+    def append_to_all() -> None:
+        for tp in led:
+            batch = build_batch([Record(0, 1, None, b"x")], base_offset=0)
+            replicas.append_internal(*tp, bytearray(batch))
+
+    for end in range(1, 6):
+        process.loop.call_soon(append_to_all)
+        cluster.world.run(cluster.world.now + 1)
+        assert {cluster.log(1, tp).high_watermark for tp in led} == {end}
 
 
 def test_a_fetcher_reconnects_after_a_bug(monkeypatch: pytest.MonkeyPatch) -> None:
