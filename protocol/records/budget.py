@@ -11,6 +11,7 @@ BATCH_COST: Final = 2048
 RECORD_COST: Final = 128
 HEADER_COST: Final = 48
 BLOCK_COST: Final = 512  # for a gzip member, a snappy or LZ4 block, or a zstd frame
+ENTROPY_CODED_BYTE_COST: Final = 4  # of gzip or zstd, where each tiny block can have its own tables
 REBUILT_BYTE_COST: Final = 96  # if records are decoded and encoded again, and all are tiny
 
 

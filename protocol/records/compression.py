@@ -23,7 +23,7 @@ from struct import Struct
 from typing import Any, Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.budget import BLOCK_COST, UNLIMITED, Budget
+from kavka.protocol.records.budget import BLOCK_COST, ENTROPY_CODED_BYTE_COST, UNLIMITED, Budget
 from kavka.protocol.records.crc import Buffer
 
 NONE: Final = 0
@@ -96,6 +96,7 @@ def _gzip_compress(data: Buffer, level: int | None, magic: int, budget: Budget) 
 def _gzip_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     import zlib
 
+    budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
     parts: list[bytes] = []
     total = 0
     at = 0
@@ -340,6 +341,7 @@ def _lz4_decompress(data: memoryview, limit: int, magic: int, budget: Budget) ->
 
 _ZSTD_MAX_WINDOW: Final = 1 << 27  # bytes; the default limit of the Java and C readers
 _ZSTD_CHUNK: Final = 1024  # a 4-byte block can expand to 128 KiB, so a chunk yields at most 32 MiB
+_ZSTD_READ: Final = 32 * 1024  # for much more, malloc would map new memory each time
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 _ZSTD_MAX_WINDOW_CODE: Final = 17 << 3  # the window descriptor for _ZSTD_MAX_WINDOW
 _ZSTD_DEFAULT_LEVEL: Final = 3
@@ -347,14 +349,14 @@ _ZSTD_KEPT_CONTEXT_MAX: Final = 4 << 20  # bytes; Java's default window takes 2 
 
 
 class _ZstdContexts(threading.local):
-    """One thread's idle contexts. Creating one costs more than using it for a small batch.
+    """One thread's idle contexts. Creating one costs as much as using it for a small batch.
 
     A context is taken out while in use, and put back unless it has failed or grown large.
     """
 
     compressor: Any = None
     level = _ZSTD_DEFAULT_LEVEL  # of the compressor
-    decompressor: Any = None
+    decompressor: Any = None  # only for checking sizes
 
 
 _zstd_contexts: Final = _ZstdContexts()
@@ -386,25 +388,35 @@ def _zstd_compress(data: Buffer, level: int | None, magic: int, budget: Budget) 
     return result
 
 
-def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
+def _zstd_check_size(data: memoryview, limit: int) -> None:
+    """Raise _TooLarge as soon as ``data`` expands to more than ``limit`` bytes.
+
+    Only the library's reader stops at a size. It overlooks truncation, so its output is not used.
+    """
     import zstandard
 
     idle = _zstd_contexts
     decompressor, idle.decompressor = idle.decompressor, None
     if decompressor is None:
         decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
-    if budget is not UNLIMITED:
-        # Only this reader stops at a size. It overlooks truncation, so its output is not used.
-        reader = decompressor.stream_reader(data, read_across_frames=True)
-        if len(reader.read(limit + 1)) > limit:
+    reader = decompressor.stream_reader(data, read_across_frames=True)
+    total = 0
+    while part := reader.read(_ZSTD_READ):
+        total += len(part)
+        if total > limit:
             raise _TooLarge
-    result = _zstd_frames(decompressor, data, limit, budget)
     if decompressor.memory_size() <= _ZSTD_KEPT_CONTEXT_MAX:
         idle.decompressor = decompressor
-    return result
 
 
-def _zstd_frames(decompressor: Any, data: memoryview, limit: int, budget: Budget) -> bytes:
+def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
+    import zstandard
+
+    budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
+    if budget is not UNLIMITED:
+        _zstd_check_size(data, limit)
+    # A used context keeps its larger window, and would accept frames that consumers cannot read.
+    decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
     parts: list[bytes] = []
     total = 0
     at = 0

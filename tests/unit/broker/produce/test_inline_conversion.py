@@ -6,10 +6,12 @@ import random
 import sys
 import threading
 import tracemalloc
+import zlib
 from contextlib import ExitStack
 from itertools import count
 
 import pytest
+import zstandard
 from confluent_kafka import Producer
 
 from kavka.broker.embed import EmbeddedBroker
@@ -27,7 +29,7 @@ from kavka.protocol.records.batch import (
     assemble_batch,
     build_batch,
 )
-from kavka.protocol.records.budget import Budget, OverBudget
+from kavka.protocol.records.budget import UNLIMITED, Budget, OverBudget
 from kavka.protocol.records.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress, decompress
 from kavka.protocol.records.legacy import build_message_set
 from kavka.storage.directories.disk import WatchedPool
@@ -298,6 +300,25 @@ def test_empty_streams_count_too(codec):
     assert not fits(around(payload + compress(codec, b"") * 900, codec))
 
 
+def in_blocks(codec, data, size):
+    """Compress ``data`` into one gzip or zstd stream, with a block for every ``size`` bytes."""
+    if codec == GZIP:
+        stream, end_block = zlib.compressobj(wbits=31), zlib.Z_SYNC_FLUSH
+    else:
+        stream = zstandard.ZstdCompressor().compressobj()
+        end_block = zstandard.COMPRESSOBJ_FLUSH_BLOCK
+    parts = (data[at : at + size] for at in range(0, len(data), size))
+    blocks = [stream.compress(part) + stream.flush(end_block) for part in parts]
+    return b"".join(blocks) + stream.flush()
+
+
+@pytest.mark.parametrize("codec", [GZIP, ZSTD])
+def test_tiny_blocks_within_a_stream_count_too(codec):
+    payload = batch(records(3, 4000))[HEADER_SIZE:]
+    assert fits(around(in_blocks(codec, payload, 4000), codec))
+    assert not fits(around(in_blocks(codec, payload, 1), codec))
+
+
 @pytest.mark.parametrize(("codec", "usual", "high"), [(GZIP, -1, 7), (LZ4, 9, 3), (ZSTD, 3, 4)])
 def test_high_compression_levels_need_a_thread(codec, usual, high):
     assert fits(batch(records()), codec=codec, level=usual)
@@ -320,9 +341,20 @@ def test_a_reused_context_keeps_nothing_of_a_failed_stream():
     data = random.Random(1).randbytes(500) * 4
     packed = compress(ZSTD, data)
     for wrong, limit in ((packed[:-9], 9999), (packed + b"????", 9999), (packed, 10)):
-        with pytest.raises(KafkaError):
-            decompress(ZSTD, wrong, limit)
-        assert decompress(ZSTD, packed, 9999) == data
+        with pytest.raises(OverBudget):
+            decompress(ZSTD, wrong, limit, budget=Budget(INLINE_BYTES_MAX))
+        assert decompress(ZSTD, packed, 9999, budget=Budget(INLINE_BYTES_MAX)) == data
+
+
+@pytest.mark.parametrize("inline", [False, True])
+def test_a_zstd_frame_cannot_use_the_window_of_an_earlier_batch(inline):
+    data = random.Random(1).randbytes(8000) * 2
+    correct = in_blocks(ZSTD, data, 500)
+    too_small_window = correct[:5] + b"\0" + correct[6:]  # 1 KiB
+    budget = Budget(INLINE_BYTES_MAX) if inline else UNLIMITED
+    assert decompress(ZSTD, correct, 1 << 20, budget=budget) == data
+    with pytest.raises(OverBudget if inline else KafkaError):
+        decompress(ZSTD, too_small_window, 1 << 20, budget=budget)
 
 
 def test_nothing_is_converted_inline_while_a_thread_converts():
