@@ -31,7 +31,7 @@ class ThreadPool:
     is logged and ends only that job.
     """
 
-    __slots__ = ("_idle", "_jobs", "_limit", "_lock", "_name", "_threads")
+    __slots__ = ("_jobs", "_limit", "_lock", "_name", "_threads", "_unfinished")
 
     def __init__(self, name: str, limit: int) -> None:
         self._name = name
@@ -39,14 +39,15 @@ class ThreadPool:
         self._lock = Lock()
         self._jobs: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._threads: list[Thread] = []
-        self._idle = 0  # idle threads; a race at worst starts one thread too many
+        self._unfinished = 0  # jobs that are queued or running
 
     def submit(self, job: Callable[[], None]) -> None:
         """Run ``job`` in a thread. A pool with one thread runs jobs in submission order."""
-        if self._jobs.qsize() >= self._idle and len(self._threads) < self._limit:
-            with self._lock:  # wait() submits from other threads
-                if len(self._threads) < self._limit:
-                    self._start()
+        with self._lock:
+            are_all_busy = self._unfinished >= len(self._threads)
+            if are_all_busy and len(self._threads) < self._limit:
+                self._start()
+            self._unfinished += 1
         self._jobs.put(job)
 
     def _start(self) -> None:
@@ -78,9 +79,7 @@ class ThreadPool:
 
     def _run(self) -> None:
         while True:
-            self._idle += 1
             job = self._jobs.get()
-            self._idle -= 1
             if job is _STOP:
                 return
             try:
@@ -88,6 +87,8 @@ class ThreadPool:
             except Exception:
                 log.exception("Background job failed thread=%s", self._name)
             del job  # an idle thread must not keep deleted files open, which holds their space
+            with self._lock:
+                self._unfinished -= 1
 
 
 ThreadPoolFactory: TypeAlias = Callable[[str, int], ThreadPool]
