@@ -148,7 +148,9 @@ def test_a_failed_append_that_could_not_be_cut_off_does_not_return(tmp_path, mon
 
 def test_the_metadata_store_excludes_other_processes_under_any_name(tmp_path):
     path = tmp_path / "a b?c#%41é.db"
-    code = "import sqlite3, sys; sqlite3.connect(sys.argv[1], 0).execute('SELECT * FROM node')"
+    code = (
+        "import sqlite3, sys; sqlite3.connect(sys.argv[1], timeout=0).execute('SELECT * FROM node')"
+    )
 
     def read_in_a_process():
         return subprocess.run([sys.executable, "-Sc", code, path], capture_output=True).stderr
