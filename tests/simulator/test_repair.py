@@ -3,10 +3,12 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
+from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
-from tests.simulator.cluster import Cluster
+from tests.simulator.cluster import TP, Cluster
 from tests.simulator.steps import kill, pass_time, start, state
+from tests.support.logs import read_values
 from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
@@ -168,3 +170,46 @@ def test_a_patch_does_not_take_a_segments_lost_end_for_a_gap(is_cut):
     start(cluster, 3)
     cluster.wait(lambda: cluster.nodes[3].process.broker.replicas.repairer.repaired, 60)
     assert is_intact(cluster, 3)
+
+
+def without_middle_segment(cluster, number):
+    kill(cluster, number)
+    cluster.nodes[number].fs.unlink(f"/data/t-0/{30:020}.log")
+
+
+@pytest.mark.parametrize("fault", ["error", "gap"])
+@pytest.mark.parametrize("faulty", [{1}, {1, 3}], ids=["one", "both"])
+def test_a_rebuild_takes_each_record_from_a_peer_that_has_it(monkeypatch, fault, faulty):
+    cluster = filled()
+    without_middle_segment(cluster, 2)
+    read = PeerReader.read
+
+    async def read_up_to_40(peer, offset, end):
+        if peer.broker_id not in faulty:
+            return await read(peer, offset, end)
+        if offset < 40:
+            return await read(peer, offset, min(end, 40))
+        if fault == "error":
+            raise NoIntactCopy("it is damaged too")
+        return await read(peer, offset + 1, end)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(PeerReader, "read", read_up_to_40)
+        start(cluster, 2)
+        pass_time(cluster, 6)
+        assert cluster.log(2).is_damaged == (faulty == {1, 3})
+    cluster.wait(lambda: not cluster.log(2).is_damaged, 120)
+    assert [each.encode() for each in read_values(cluster.log(2)).values()] == VALUES
+
+
+def test_a_rebuild_does_not_copy_damage_that_was_unknown_at_its_start():
+    cluster = filled()
+    for number, node in cluster.nodes.items():
+        node.process.loop.call_soon(cluster.log(number).flush)
+    without_middle_segment(cluster, 2)
+    node = cluster.nodes[2]
+    node.start()
+    cluster.wait(lambda: node.log(TP) is not None)
+    flip(cluster, 2, 10)
+    cluster.wait(lambda: not cluster.log(2).is_damaged, 120)
+    assert [each.encode() for each in read_values(cluster.log(2)).values()] == VALUES

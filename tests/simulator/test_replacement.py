@@ -443,3 +443,50 @@ def test_a_leader_without_its_oldest_segment_is_rebuilt(has_new_follower):
     start(cluster, 2)
     cluster.wait(lambda: all(has_live_keys(cluster, each) for each in cluster.nodes), 60)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+
+
+@pytest.mark.parametrize("reason", ["another copy runs", "it has all committed offsets"])
+def test_a_follower_without_room_keeps_its_log_while(reason, monkeypatch):
+    cluster = compacted()
+    miss_tombstone(cluster, 3)
+    monkeypatch.setattr(Restore, "_require_room", no_room)
+    if reason == "another copy runs":
+        monkeypatch.setattr(Restore, "_other_copies", lambda _: [1])
+    else:
+        monkeypatch.setattr(Restore, "_end_of_copy", lambda *_: cluster.log(3).log_end_offset)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.nodes[3].partition(TP).repair.failure)
+    assert has_live_keys(cluster, 3) and 3 not in cluster.isr()
+    monkeypatch.undo()
+    assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_key_that_is_deleted_and_purged_during_a_replacement_stays_deleted(monkeypatch):
+    monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 0)  # the copy outlasts it
+    monkeypatch.setattr("kavka.replication.repair.peer_reader.CHUNK", 1500)
+    cluster = compacted()
+    miss_tombstone(cluster, 3)
+    append(cluster, (b"stays", None))  # the cleaner leaves the active segment alone
+    append(cluster, (b"last", b"copied"))
+    read, is_paused, has_paused = Restore._read_patiently, True, False
+
+    async def read_after_pause(*arguments):
+        nonlocal has_paused
+        while is_paused:
+            has_paused = True
+            await asyncio.sleep(0.1)
+        return await read(*arguments)
+
+    monkeypatch.setattr(Restore, "_read_patiently", read_after_pause)
+    cluster.nodes[3].start()
+    cluster.wait(lambda: has_paused)
+    (move,) = cluster.nodes[3].process.broker.logs.mover
+    assert b"stays" in values(move.future)
+    later = [b"later %d" % number for number in range(12)]
+    for key in later:  # without a gap, which would make the fetcher start another replacement
+        append(cluster, (key, bytes(2500)))
+        pass_time(cluster, 0.4)
+    assert b"stays" not in stored(cluster, 1)
+    is_paused = False
+    cluster.wait(lambda: 3 in cluster.isr(), 60)
+    assert values(cluster.log(3)).keys() == {*KEYS, *later, b"filler", b"last"}

@@ -28,7 +28,7 @@ from kavka.storage.log.truncation import truncate
 from kavka.storage.maintenance import truncated
 from tests import encryption
 from tests.support.broker_process import until
-from tests.support.logs import DAY_MS, PartitionDir, append, new_manager
+from tests.support.logs import DAY_MS, PartitionDir, append, new_manager, read_values
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 
 VALUES = [b"secret %0993d" % number for number in range(20)]
@@ -262,3 +262,64 @@ def test_a_tail_is_whole_or_absent_after_a_fault_at_any_step(fault: str) -> None
             assert not any(name.endswith(".partial") for name in after.listdir("/p"))
         if is_written:
             return
+
+
+def test_whole_segments_are_copied_where_hard_links_fail(tmp_path, monkeypatch) -> None:
+    def link(*_):
+        raise OSError(errno.EPERM, "no hard links")
+
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            monkeypatch.setattr("os.link", link)
+            assert await broker.truncate(2) is None
+            monkeypatch.undo()
+
+    asyncio.run(main())
+    assert export(tmp_path) == VALUES[2:]
+
+
+def test_a_disk_that_fails_to_set_records_aside_keeps_them(tmp_path, monkeypatch) -> None:
+    def fail(*_):
+        raise OSError(errno.EIO, "the disk has failed")
+
+    async def main() -> str:
+        async with running(tmp_path) as broker:
+            monkeypatch.setattr(truncated, "write_tail", fail)
+            assert await broker.truncate(2) is not None
+            assert broker.log.offline is not None
+            return broker.log.directory
+
+    reopened = PartitionDir(asyncio.run(main())).open(clean=False)
+    assert [each.encode() for each in read_values(reopened).values()] == VALUES
+
+
+def test_a_truncation_that_is_cancelled_before_it_begins_cuts_nothing(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path, 0, **{truncated.RETENTION_BYTES: "0"}) as broker:
+            is_wanted = True
+            broker.truncate(2, lambda: is_wanted)
+            is_wanted = False
+            await broker.truncate(18)
+            assert list(read_values(broker.log)) == list(range(18))
+
+    asyncio.run(main())
+
+
+def test_a_copy_of_the_tails_reports_a_full_disk_and_follows_deletions(tmp_path) -> None:
+    async def main() -> None:
+        async with running(tmp_path, 0) as broker:
+            await broker.truncate(2)
+            tails, target, mirrored = broker.logs.truncated, tmp_path / "copy", set()
+            target.mkdir()
+            broker.fs.free = 0
+            with pytest.raises(OSError, match="No space"):
+                await tails.mirror(broker.log, str(target), mirrored)
+            del broker.fs.free
+            await tails.mirror(broker.log, str(target), mirrored)
+            copied = b"".join(path.read_bytes() for path in target.rglob("*.log"))
+            assert all(value in copied for value in VALUES[2:])
+            assert await tails.free([broker.log], 1 << 30)
+            await tails.mirror(broker.log, str(target), mirrored)
+            assert not list(target.iterdir())
+
+    asyncio.run(main())

@@ -506,3 +506,33 @@ def test_a_cluster_with_an_older_broker_rejects_the_setting(monkeypatch):
         cluster.stop(2)
         cluster.start(2)
         cluster.configure_group("workers", {TOPIC_NAME: "dlq.jobs"})
+
+
+@pytest.mark.parametrize("problem", ["did not respond", "too few replicas"])
+def test_records_wait_until_another_broker_confirms_their_letters(monkeypatch, problem):
+    send = dead_letter_writer.InterBrokerClient.send
+
+    async def fail_letters(client, broker_id, request, *more, **named):
+        if not isinstance(request, AppendDeadLettersRequest):
+            return await send(client, broker_id, request, *more, **named)
+        if problem == "did not respond":
+            raise TimeoutError
+        code = ErrorCode.NOT_ENOUGH_REPLICAS
+        return AppendDeadLettersResponse(error_code=code, error_message=problem)
+
+    with KavkaCluster(2, settings=ONE_STATE_PARTITION) as cluster:
+        cluster.create_topic("jobs", replication_factor=2)
+        cluster.create_topic("dlq.jobs", replication_factor=2, config=OPT_IN)
+        cluster.configure_group("jobs", {TOPIC_NAME: "dlq.jobs"})
+        cluster.move_leader("jobs", to=1)
+        cluster.move_leader("dlq.jobs", to=2)
+        queue = Queue(port_of(cluster.bootstrap_servers.split(",")[0]), "jobs")
+        queue.produce(3)
+        with monkeypatch.context() as patch:
+            patch.setattr(dead_letter_writer.InterBrokerClient, "send", fail_letters)
+            reject_all(queue)
+            wait_for_problem(queue, problem)
+            assert queue.stored()[0] == 0
+        assert offsets(cluster.records("dlq.jobs", at_least=3)) == [0, 1, 2]
+        wait_until_archived(queue, 3)
+        queue.close()

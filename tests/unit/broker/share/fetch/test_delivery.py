@@ -353,3 +353,21 @@ def test_advancing_the_clock_waits_for_all_slices(broker, clock):
     loop.call_soon_threadsafe(loop.call_at, loop.time() + 30, WorkQueue(loop.call_later).add, job())
     clock.advance(30)
     assert finished
+
+
+def test_read_committed_skips_adjacent_aborted_batches_and_nothing_else(queue):
+    queue.configure(share_isolation_level="read_committed")
+    member = queue.member()
+    queue.produce(2)
+    assert member.acquire() == [(0, 1, 1)]
+    with TransactionClient(queue.port) as connection:
+        connection.find_coordinators()
+        producer = TransactionalProducer(connection, queue.name)
+        wait_for("the coordinator", lambda: not producer.request_init().error_code)
+        assert producer.init().add(queue.name) == [ErrorCode.NONE]
+        for _ in range(2):
+            assert producer.produce(queue.name, b"a", b"b") == ErrorCode.NONE
+        queue.produce(2)
+        assert producer.produce(queue.name, b"a", b"b") == ErrorCode.NONE
+        assert producer.end(False) == ErrorCode.NONE
+        assert member.acquire() == [(6, 7, 1), (10, 10, 1)]  # the last is the marker

@@ -1,0 +1,26 @@
+"""A batch whose transaction cannot be verified is not admitted, and its producer retries."""
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from kavka.broker.transactions.model import ProducerIdentity
+from kavka.broker.transactions.verification import TransactionVerifier, producer_error
+from kavka.protocol.errors import ErrorCode
+from tests.support.logs import TP, PartitionDir
+
+
+@pytest.mark.parametrize("leader", [-1, 2], ids=["no leader", "no response"])
+def test_an_unreachable_coordinator_verifies_nothing(tmp_path, monkeypatch, leader):
+    coordinator = mock.Mock(status=lambda _: ErrorCode.NOT_COORDINATOR)
+    coordinator.verify.return_value = {TP: ErrorCode.NOT_COORDINATOR}
+    coordinator.marker_writer.verified.covers.return_value = False  # nothing is cached
+    monkeypatch.setattr(TransactionVerifier, "_coordinator", coordinator)
+    metadata = mock.Mock(partition=lambda *_: mock.Mock(leader=leader))
+    send = mock.AsyncMock(return_value=None)
+    verifier = TransactionVerifier(mock.Mock(), metadata, send, is_standalone=False)
+    partition = mock.Mock(topic_partition=TP, log=PartitionDir(str(tmp_path)).open())
+    codes = asyncio.run(verifier.verify("id", ProducerIdentity(7, 0), [partition], add=False))
+    error = producer_error(codes[TP], knows_abortable=True, transaction_v2=False)
+    assert error is ErrorCode.NOT_ENOUGH_REPLICAS
