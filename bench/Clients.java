@@ -2,6 +2,8 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.BitSet;
 import java.util.HashMap;
 import java.util.List;
@@ -9,6 +11,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Properties;
 import java.util.Random;
+import java.util.concurrent.atomic.LongAccumulator;
 import java.util.concurrent.locks.LockSupport;
 import org.HdrHistogram.Histogram;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -34,6 +37,7 @@ import org.apache.kafka.streams.state.KeyValueStore;
  */
 public class Clients {
     static final int KEYS = 10_000;
+    static final int VALUES = 997; // enough that a batch rarely has one twice
     static final long TICK_NANOS = 500_000;
     static final long DRAIN_NANOS = 60_000_000_000L;
 
@@ -87,15 +91,16 @@ public class Clients {
         return streams;
     }
 
-    /** A producer and an optional consumer. A value starts with its due time and its number. */
+    /** Producers and an optional consumer. A value starts with its due time and its number. */
     static class Session {
         final String topic;
         final String consumedTopic;
         final int rate;
         final long transactionNanos; // 0 without transactions
-        final byte[] value;
+        final byte[][] values = new byte[VALUES][];
         final byte[][] keys = new byte[KEYS][];
-        final KafkaProducer<byte[], byte[]> producer;
+        final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
+        final LongAccumulator slowestAck = new LongAccumulator(Math::max, 0);
         final BitSet received = new BitSet();
         final Histogram endToEnd = new Histogram(3);
         KafkaConsumer<byte[], byte[]> consumer;
@@ -103,7 +108,6 @@ public class Clients {
         Thread reader;
         Thread writer;
         volatile boolean sending;
-        volatile long slowestAck;
         int distinct;
         int next;
         int first;
@@ -116,17 +120,25 @@ public class Clients {
             consumedTopic = load.getProperty("output", topic);
             transactionNanos = Long.parseLong(load.getProperty("transaction.ms", "0")) * 1_000_000;
             rate = Integer.parseInt(load.getProperty("rate"));
-            value = new byte[Integer.parseInt(load.getProperty("size"))];
-            new Random(1).nextBytes(value);
+            int size = Integer.parseInt(load.getProperty("size"));
+            var random = new Random(1);
+            for (int number = 0; number < VALUES; number++) {
+                var noise = new byte[size / 2];
+                random.nextBytes(noise);
+                values[number] = Arrays.copyOf(noise, size); // compresses to about a half
+            }
             if (Boolean.parseBoolean(load.getProperty("keyed"))) {
                 for (int number = 0; number < KEYS; number++) {
                     keys[number] = ("key-" + number).getBytes();
                 }
             }
             var serializer = new ByteArraySerializer();
-            producer = new KafkaProducer<>(section(fields, "producer."), serializer, serializer);
+            Properties producing = section(fields, "producer.");
+            while (producers.size() < Integer.parseInt(load.getProperty("producers"))) {
+                producers.add(new KafkaProducer<>(producing, serializer, serializer));
+            }
             if (transactionNanos > 0) {
-                producer.initTransactions();
+                producers.forEach(KafkaProducer::initTransactions);
             }
             Properties application = section(fields, "streams.");
             if (!application.isEmpty()) {
@@ -140,7 +152,7 @@ public class Clients {
                 reader.start();
             }
             // One record per partition opens the connections and waits for the group's assignment.
-            int partitions = producer.partitionsFor(topic).size();
+            int partitions = producers.get(0).partitionsFor(topic).size();
             for (int partition = 0; partition < partitions; partition++) {
                 send(partition, System.nanoTime());
             }
@@ -149,7 +161,7 @@ public class Clients {
 
         synchronized void start() {
             endToEnd.reset();
-            slowestAck = 0;
+            slowestAck.reset();
             first = next;
             sending = true;
             began = System.nanoTime();
@@ -173,12 +185,12 @@ public class Clients {
                         (System.nanoTime() - began) / 1e9,
                         endToEnd.getValueAtPercentile(99) / 1e9,
                         endToEnd.getMaxValue() / 1e9,
-                        slowestAck / 1e9);
+                        slowestAck.get() / 1e9);
             }
         }
 
         void close() throws InterruptedException {
-            producer.close();
+            producers.forEach(KafkaProducer::close);
             if (streams != null) {
                 streams.close();
                 streams.cleanUp();
@@ -207,15 +219,17 @@ public class Clients {
         }
 
         void commit() {
-            producer.commitTransaction();
+            producers.forEach(KafkaProducer::commitTransaction);
             inTransaction = false;
         }
 
         void send(Integer partition, long due) {
             if (transactionNanos > 0 && !inTransaction) {
-                producer.beginTransaction();
+                producers.forEach(KafkaProducer::beginTransaction);
                 inTransaction = true;
             }
+            var producer = producers.get(next % producers.size());
+            byte[] value = values[next % VALUES];
             // The producer copies the value before send() returns.
             ByteBuffer.wrap(value).putLong(due).putInt(next);
             var record = new ProducerRecord<>(topic, partition, keys[next++ % KEYS], value);
@@ -223,16 +237,13 @@ public class Clients {
                 if (error != null) {
                     fail(error);
                 }
-                long waited = System.nanoTime() - due;
-                if (waited > slowestAck) {
-                    slowestAck = waited;
-                }
+                slowestAck.accumulate(System.nanoTime() - due);
             });
         }
 
         /** Waits for the records in flight and returns how many the consumer has not received. */
         int drain() throws InterruptedException {
-            producer.flush();
+            producers.forEach(KafkaProducer::flush);
             if (inTransaction) {
                 commit();
             }

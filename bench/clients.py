@@ -39,6 +39,7 @@ class Load(NamedTuple):
     keyed: bool = True
     consumed: bool = True
     producer: Mapping[str, str] = {}
+    producers: int = 1  # they take turns; several only with Java, and without transactions
     transaction_ms: int = 0  # how often the producer commits a transaction; 0 for no transactions
     streamed: bool = False  # the records reach the consumer through a Kafka Streams application
 
@@ -140,7 +141,13 @@ class JavaSession:
         self._jvm = jvm
         self._name = str(next(self._numbers))
         sections: dict[str, dict[str, object]] = {
-            "load": {"topic": topic, "size": load.size, "rate": load.rate, "keyed": load.keyed},
+            "load": {
+                "topic": topic,
+                "size": load.size,
+                "rate": load.rate,
+                "keyed": load.keyed,
+                "producers": load.producers,
+            },
             "producer": {**connection, **load.producer},
             "consumer": {**_consumer_settings(topic, connection)} if load.consumed else {},
         }

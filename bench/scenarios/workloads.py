@@ -76,6 +76,13 @@ ROWS: Final = {
     "synced-flat-out": Workload(
         "Synchronous flush, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_SYNCED
     ),
+    # Kafka syncs in parallel only for different connections, so one producer is its worst case.
+    "synced-producers": Workload(
+        "Synchronous flush, 48 partitions, 8 producers, flat out",
+        "java",
+        _SMALL._replace(producers=8),
+        topic_config=_SYNCED,
+    ),
     "wide-requests": Workload(
         "1 KB to 30 partitions per request, acks=1, flat out",
         "wire",
