@@ -24,8 +24,6 @@ from kavka.broker.security.authorization import (
 )
 from kavka.broker.transactions.errors import abortable_code, fenced_code
 from kavka.broker.transactions.model import ProducerIdentity
-from kavka.broker.transactions.records import by_topic
-from kavka.broker.transactions.verified_partitions import LISTED_PARTITIONS_MAX
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k24_add_partitions_to_txn import (
     AddPartitionsToTxnPartitionResult,
@@ -66,7 +64,7 @@ def handle(broker: "Broker", request: "Request", body: AddPartitionsToTxnRequest
         return pending
     require_cluster(broker, request, Operation.CLUSTER_ACTION)
     if body.transactions:
-        _Batch(request.version, body.transactions, pending).run(broker, body.list_partitions)
+        _Batch(request.version, body.transactions, pending).run(broker)
     else:
         pending.complete(AddPartitionsToTxnResponse())
     return pending
@@ -126,13 +124,10 @@ class _Batch:
         self._version = version
         self._transactions = transactions
         self._pending = pending
-        self._results = [
-            AddPartitionsToTxnResult(transactional_id=each.transactional_id)
-            for each in transactions
-        ]
+        self._results: list[Codes | None] = [None] * len(transactions)
         self._remaining = len(transactions)
 
-    def run(self, broker: "Broker", list_partitions: bool) -> None:
+    def run(self, broker: "Broker") -> None:
         for index, transaction in enumerate(self._transactions):
             partitions = _partitions(transaction.topics)
             identity = ProducerIdentity(transaction.producer_id, transaction.producer_epoch)
@@ -148,10 +143,6 @@ class _Batch:
                 codes = broker.transactions.verify(
                     transaction.transactional_id, identity, partitions
                 )
-                is_verified = set(codes.values()) == {ErrorCode.NONE}
-                if is_verified and list_partitions:
-                    listed = _listed_topics(broker, transaction.transactional_id)
-                    self._results[index].listed_topics = listed
                 self._done(index, codes)
             else:
                 broker.transactions.add_partitions(
@@ -167,26 +158,24 @@ class _Batch:
         self._done(index, dict.fromkeys(partitions, code))
 
     def _done(self, index: int, codes: "Codes") -> None:
-        translated = {
+        self._results[index] = {
             partition: abortable_code(code, self._version, _FIRST_WITH_ABORTABLE)
             for partition, code in codes.items()
         }
-        self._results[index].topic_results = _topics(self._transactions[index].topics, translated)
         self._remaining -= 1
-        if not self._remaining:
-            self._pending.complete(AddPartitionsToTxnResponse(results_by_transaction=self._results))
-
-
-def _listed_topics(broker: "Broker", transactional_id: str) -> list[AddPartitionsToTxnTopic]:
-    """Return all partitions of a transaction that has just been verified, unless it is too wide."""
-    _, transaction = broker.transactions.describe(transactional_id)
-    assert transaction is not None
-    if len(transaction.partitions) > LISTED_PARTITIONS_MAX:
-        return []
-    return [
-        AddPartitionsToTxnTopic(name=name, partitions=indexes)
-        for name, indexes in by_topic(transaction.partitions).items()
-    ]
+        if self._remaining:
+            return
+        self._pending.complete(
+            AddPartitionsToTxnResponse(
+                results_by_transaction=[
+                    AddPartitionsToTxnResult(
+                        transactional_id=transaction.transactional_id,
+                        topic_results=_topics(transaction.topics, result or {}),
+                    )
+                    for transaction, result in zip(self._transactions, self._results, strict=True)
+                ]
+            )
+        )
 
 
 def _partitions(topics: Iterable[AddPartitionsToTxnTopic]) -> list[TopicPartition]:

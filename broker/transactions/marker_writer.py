@@ -4,7 +4,6 @@ from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 from kavka.broker.transactions.model import TRANSACTION_V2
-from kavka.broker.transactions.verified_partitions import VerifiedPartitions
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import set_sync_flag
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
@@ -53,8 +52,6 @@ class MarkerWriter:
         self._clock = clock
         self._offsets = offsets
         self._timeout_ms = timeout_ms
-        self.verified = VerifiedPartitions(clock, lambda: replicas.elections)
-        """The partitions that are known to await a marker from this writer."""
 
     def write(
         self,
@@ -68,7 +65,6 @@ class MarkerWriter:
         are no partitions. The codes come from ``ReplicaManager.append`` and
         ``ReplicaManager.when_replicated``.
         """
-        self.verified.forget(marker.producer_id)
         results: dict[TopicPartition, ErrorCode] = {}
         targets = dict.fromkeys(partitions)
 

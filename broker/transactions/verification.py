@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from kavka.broker.coordination.on_demand import OnDemandCoordinator
     from kavka.broker.transactions.coordinator import TransactionCoordinator
     from kavka.broker.transactions.model import ProducerIdentity
-    from kavka.broker.transactions.verified_partitions import VerifiedPartitions
     from kavka.protocol.messages.k24_add_partitions_to_txn import (
         AddPartitionsToTxnRequest,
         AddPartitionsToTxnResponse,
@@ -121,12 +120,6 @@ class TransactionVerifier:
     def _coordinator(self) -> "TransactionCoordinator":
         return self._on_demand.get()
 
-    @property
-    def _verified(self) -> "VerifiedPartitions":
-        writer = self._coordinator.marker_writer
-        assert writer is not None
-        return writer.verified
-
     @classmethod
     def create(
         cls,
@@ -157,17 +150,16 @@ class TransactionVerifier:
         identity: "ProducerIdentity",
         partitions: Collection[TopicPartition],
     ) -> VerificationResults | None:
-        """Verify the partitions at once, if the coordinator is this broker or has listed them.
+        """Verify the partitions at once if this broker is the transaction coordinator.
 
         Return None if the coordinator is another broker, which must be queried.
         """
         codes = self._coordinator.verify(transactional_id, identity, partitions)
         if ErrorCode.NOT_COORDINATOR not in codes.values():
             return codes
-        cannot_query = self._send_to_broker is None
-        if cannot_query or self._verified.covers(transactional_id, identity, partitions):
-            return dict.fromkeys(partitions, ErrorCode.NONE)
-        return None
+        return (
+            None if self._send_to_broker is not None else dict.fromkeys(partitions, ErrorCode.NONE)
+        )
 
     async def verify(
         self,
@@ -241,11 +233,10 @@ class TransactionVerifier:
         *,
         may_hold: bool,
     ) -> VerificationResults:
-        only_verifies = not add and not sync
-        if only_verifies and (codes := self.verify_now(transactional_id, identity, partitions)):
-            return codes
         if self._coordinator.status(transactional_id) is ErrorCode.NOT_COORDINATOR:
             return await self._query_remote(transactional_id, identity, partitions, add, sync)
+        if not add and not sync:
+            return self._coordinator.verify(transactional_id, identity, partitions)
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
         def added(code: ErrorCode) -> None:
@@ -280,11 +271,9 @@ class TransactionVerifier:
         state = self._metadata.partition(TRANSACTION_STATE_TOPIC, index)
         if state is None or state.leader < 0:
             return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-        request = _build_request(transactional_id, identity, partitions, add, sync)
-        listing: dict[str, frozenset[int]] = {}
-        if request.list_partitions:
-            listing = self._verified.begin(transactional_id, identity)
-        response = await self._send_to_broker(state.leader, request)
+        response = await self._send_to_broker(
+            state.leader, _build_request(transactional_id, identity, partitions, add, sync)
+        )
         found = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
         if response is None:
             return found
@@ -292,8 +281,6 @@ class TransactionVerifier:
             # This broker, not the producer, lacks the permission, and a retry will not help.
             return dict.fromkeys(partitions, ErrorCode.INVALID_TXN_STATE)
         for transaction in response.results_by_transaction:
-            for listed in transaction.listed_topics:
-                listing[listed.name] = frozenset(listed.partitions)
             for topic in transaction.topic_results:
                 for result in topic.results_by_partition:
                     tp = TopicPartition(topic.name, result.partition_index)
@@ -317,7 +304,6 @@ def _build_request(
     )
 
     return AddPartitionsToTxnRequest(
-        list_partitions=not add and not sync,
         transactions=[
             AddPartitionsToTxnTransaction(
                 transactional_id=transactional_id,
@@ -330,5 +316,5 @@ def _build_request(
                     for name, indexes in by_topic(partitions).items()
                 ],
             )
-        ],
+        ]
     )

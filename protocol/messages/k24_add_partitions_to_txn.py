@@ -10,9 +10,6 @@ Versions:
 
 The tagged field ``sync`` is a Kavka extension. With it, a group coordinator says that the
 transaction commits offsets of a topic with synchronous flush, so that its state must be flushed.
-
-``list_partitions`` and ``listed_topics`` are extensions too. With them, a successful verification
-returns all the partitions of the transaction.
 """
 
 from kavka.protocol.schema import Message, Struct, array, boolean, int16, int32, int64, string
@@ -40,7 +37,6 @@ class AddPartitionsToTxnRequest(Message, key=24, versions=(0, 5), flexible=3):
     v3_and_below_producer_id: int = int64(until=3)
     v3_and_below_producer_epoch: int = int16(until=3)
     v3_and_below_topics: list[AddPartitionsToTxnTopic] = array(AddPartitionsToTxnTopic, until=3)
-    list_partitions: bool = boolean(since=4, tag=10_000)
 
 
 class AddPartitionsToTxnPartitionResult(Struct):
@@ -58,9 +54,6 @@ class AddPartitionsToTxnTopicResult(Struct):
 class AddPartitionsToTxnResult(Struct):
     transactional_id: str = string()
     topic_results: list[AddPartitionsToTxnTopicResult] = array(AddPartitionsToTxnTopicResult)
-    listed_topics: list[AddPartitionsToTxnTopic] = array(
-        AddPartitionsToTxnTopic, since=4, tag=10_000
-    )
 
 
 class AddPartitionsToTxnResponse(Message, key=24, versions=(0, 5), flexible=3):

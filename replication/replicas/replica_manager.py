@@ -114,8 +114,6 @@ class ReplicaManager:
         self.node_id = node_id
         self.purgatory = purgatory
         self.controller_epoch = 0
-        self.elections = 0
-        """The number of leader epochs that this broker has begun, in all its partitions."""
         self.capacity = capacity or Capacity()
         """The check that rejects client appends if the disk is too full; by default, none."""
         self.leader_throttle = leader_throttle
@@ -501,7 +499,6 @@ class ReplicaManager:
             state.adding_replicas,
         )
         if leader == self.node_id:
-            self.elections += 1
             partition.become_leader(state.leader_epoch)
             if partition.flush_due:
                 self._request_flush(partition)

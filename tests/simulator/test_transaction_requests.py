@@ -2,8 +2,7 @@
 
 import pytest
 
-from kavka.broker.handlers import k24_add_partitions_to_txn
-from kavka.broker.transactions import verified_partitions
+from kavka.broker.transactions.marker_sender import MarkerSender
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.messages.k10_find_coordinator import (
@@ -25,15 +24,15 @@ pytestmark = pytest.mark.simulator
 NONE = ErrorCode.NONE
 LEADER = 1
 COORDINATOR = 3
-ADDED = 4
+PARTITIONS = 2
 
 
 class Client:
-    """A producer whose transaction has all partitions but the last."""
+    """A producer whose transaction has all partitions."""
 
     def __init__(self):
         self.cluster = cluster = Cluster(
-            ADDED + 1,
+            PARTITIONS,
             transaction_state_log_num_partitions="3",
             log_message_timestamp_after_max_ms=str(2**62),  # the producer has the real time
         )
@@ -43,7 +42,7 @@ class Client:
         pass_time(cluster, 2)
         name = next(name for name in "abc" if self.find(name) == COORDINATOR)
         self.producer = TransactionalProducer(self, name).init()
-        for index in range(ADDED):
+        for index in range(PARTITIONS):
             assert self.producer.add("t", partition=index) == [NONE]
 
     def find(self, key, key_type=1):
@@ -57,46 +56,40 @@ class Client:
         return self.cluster.call(LEADER, request, response_class, version)
 
     def write(self, partition):
-        """Send a partition's first batch; return the error code and the number of verifications."""
+        """Send a partition's first batch, and return the error code."""
         self.partition = partition
         self.producer.sequences.clear()
-        apis = self.cluster.nodes[COORDINATOR].process.broker.apis
-        counter = apis[AddPartitionsToTxnRequest.API_KEY]
-        before = counter.count
-        return self.producer.produce("t", b"value"), counter.count - before
+        return self.producer.produce("t", b"value")
 
 
 @pytest.fixture
-def client(monkeypatch):
-    monkeypatch.setattr(verified_partitions, "LISTING_SECONDS", 1000)  # expiry would hide faults
+def client():
     return Client()
 
 
-def test_one_verification_serves_all_partitions_of_a_transaction():
-    client = Client()
-    assert [*map(client.write, range(ADDED))] == [(NONE, 1)] + [(NONE, 0)] * (ADDED - 1)
-    assert client.write(ADDED) == (ErrorCode.INVALID_TXN_STATE, 1)
-    assert client.producer.add("t", partition=ADDED) == [NONE]
-    assert client.write(ADDED) == (NONE, 1)
+@pytest.fixture
+def slow_markers(monkeypatch):
+    monkeypatch.setattr(MarkerSender, "send", lambda *_: None)
 
 
-def test_without_a_listing_each_partition_is_verified(client, monkeypatch):
-    monkeypatch.setattr(k24_add_partitions_to_txn, "LISTED_PARTITIONS_MAX", ADDED - 1)
-    assert [*map(client.write, range(ADDED))] == [(NONE, 1)] * ADDED
+def test_a_late_batch_does_not_join_a_committed_transaction(client, slow_markers):
+    assert client.write(0) is NONE
+    assert client.producer.end(True) is NONE
+    assert client.write(1) is ErrorCode.NOT_ENOUGH_REPLICAS
 
 
-def test_a_late_batch_for_a_listed_partition_is_rejected(client):
-    client.write(0)
-    assert client.producer.end(False) is NONE
-    pass_time(client.cluster, 0.5)
-    assert client.write(1) == (ErrorCode.INVALID_TXN_STATE, 1)
+def test_a_fenced_producer_is_rejected_before_the_markers_arrive(client, slow_markers):
+    assert client.write(0) is NONE
+    TransactionalProducer(client, client.producer.name).request_init()
+    assert client.write(1) is ErrorCode.INVALID_PRODUCER_EPOCH
 
 
-def test_an_election_voids_the_listing(client):
-    client.write(0)
-    client.cluster.nodes[2].kill(power=False)  # the leader takes over an internal partition
-    pass_time(client.cluster, 10)
-    assert client.write(1) == (NONE, 1)
+def test_a_transaction_that_the_coordinator_has_lost_opens_no_further_partition(client):
+    assert client.write(0) is NONE
+    name = client.producer.name
+    coordinator = client.cluster.nodes[COORDINATOR].process.broker.transactions
+    coordinator._owner_of(name).transactions.discard(name)
+    assert client.write(1) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
 
 def test_the_next_transaction_is_not_rejected(client):
