@@ -302,7 +302,8 @@ class TransactionCoordinator:
         """Call ``resume`` once the id is not busy, or after a short time even if it still is.
 
         Do not hold another broker's request: responses are sent in order, and its connection
-        carries the requests of other producers too.
+        carries the requests of other producers too. An id that is being deleted is not waited for,
+        because its deletion releases no request.
         """
         _, _, transaction = self._find(transactional_id)
         if transaction is None or not transaction.busy or transaction.is_being_deleted:
@@ -347,15 +348,16 @@ class TransactionCoordinator:
 
         def resume() -> None:
             error, owned, current = self._find(transactional_id)
-            lacks_id = fresh_id is None and transaction.needs_producer_id(claim)
-            if owned is None or current is not transaction or lacks_id:
+            was_replaced = current is not transaction
+            lacks_producer_id = fresh_id is None and transaction.needs_producer_id(claim)
+            if owned is None or was_replaced or lacks_producer_id:
                 set_result(ProducerResult(error or ErrorCode.CONCURRENT_TRANSACTIONS))
                 return
             now_ms = self._clock.wall_ms()
             effects = transaction.init_producer(timeout_ms, claim, fresh_id, set_result, now_ms)
             self.run(owned, transaction, effects)
 
-        # Otherwise a producer whose requests are held could keep its successor from fencing it.
+        # Wait in line, or the old producer's held requests could keep the id busy and unfenced.
         self.when_idle(transactional_id, resume)
         return await future
 

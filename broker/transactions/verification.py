@@ -213,6 +213,7 @@ class TransactionVerifier:
 
         Adding fails while the producer's previous transaction is still completing. That failure is
         retried here, because the producer already has its EndTxn response and expects no error.
+        A local coordinator may hold only the first attempt, so that the holds do not add up.
         """
         for attempt in range(_ATTEMPTS):
             codes = await self._query(

@@ -1,11 +1,14 @@
 """Requests that arrive while the markers of the previous transaction are being written."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
+from kavka.broker.transactions import verification
 from kavka.broker.transactions.held_requests import HELD_PER_ID_MAX, HOLD_SECONDS
 from kavka.broker.transactions.transaction import LAST_EPOCH_FOR_PRODUCERS
+from kavka.broker.transactions.verification import TransactionVerifier
 from kavka.protocol.errors import ErrorCode
 from tests.unit.broker.transactions.driver import CONCURRENT
 from tests.unit.broker.transactions.harness import NONE, P0, P1, Harness
@@ -14,12 +17,14 @@ from tests.unit.broker.transactions.harness import NONE, P0, P1, Harness
 class Ending(Harness):
     """A coordinator whose only transaction waits for its marker."""
 
-    def __init__(self):
+    def __init__(self, transaction_v2=False):
         super().__init__()
         self.identity = self.producer()
         self.add(self.identity, P0)
         self.leaders.holds = True
-        self.end(self.identity, True)
+        ended = []
+        self.transactions.end("x", self.identity, True, ended.append, transaction_v2=transaction_v2)
+        self.next_identity = ended[0].identity if transaction_v2 else self.identity
         self.codes = []
         self.is_gone = False
 
@@ -29,14 +34,31 @@ class Ending(Harness):
         )
 
     def init_during(self, *events):
-        async def init():
-            task = asyncio.create_task(self.transactions.init_producer_id("x", 1000, None))
-            await asyncio.sleep(0)
-            for event in events:
-                event()
-            return await asyncio.wait_for(task, 10)
+        return asyncio.run(during(self.transactions.init_producer_id("x", 1000, None), events))
 
-        return asyncio.run(init())
+    def verify_during(self, identity, *events, add, sync=False):
+        """Verify a producer's first batch on P1, which the coordinator's own broker leads."""
+        producers = SimpleNamespace(
+            is_in_transaction=lambda *_: False, get=lambda _: None, last_marker_offset=lambda _: -1
+        )
+        partition = SimpleNamespace(topic_partition=P1, log=SimpleNamespace(producers=producers))
+        verifier = TransactionVerifier(SimpleNamespace(get=lambda: self.transactions), self.leaders)
+        request = verifier.verify("x", identity, [partition], add=add, sync=sync)
+        return asyncio.run(during(request, events))[P1]
+
+
+async def during(request, events):
+    """Start a request, let the events happen while it waits, and return its result."""
+    task = asyncio.create_task(request)
+    await asyncio.sleep(0)
+    for event in events:
+        event()
+    return await asyncio.wait_for(task, 10)
+
+
+@pytest.fixture
+def no_retries(monkeypatch):
+    monkeypatch.setattr(verification, "_ATTEMPTS", 1)
 
 
 def test_held_requests_begin_the_next_transaction_one_after_another():
@@ -108,3 +130,42 @@ def test_a_request_that_is_held_during_a_timeout_is_fenced():
     ending.request()
     ending.leaders.respond()
     assert ending.codes == [NONE, ErrorCode.PRODUCER_FENCED]
+
+
+@pytest.mark.parametrize("sync", [False, True])
+def test_a_held_batch_of_version_2_begins_the_next_transaction(no_retries, sync):
+    ending = Ending(transaction_v2=True)
+    code = ending.verify_during(ending.next_identity, ending.leaders.respond, add=True, sync=sync)
+    assert code is NONE
+    assert ending.image().partitions == {P1}
+    assert ending.image().is_synced == sync
+
+
+def test_a_held_batch_of_the_ended_transaction_is_fenced(no_retries):
+    ending = Ending(transaction_v2=True)
+    code = ending.verify_during(ending.identity, ending.leaders.respond, add=True)
+    assert code is ErrorCode.PRODUCER_FENCED
+    assert ending.state() == "CompleteCommit"
+
+
+def test_a_held_request_to_sync_begins_no_transaction(no_retries):
+    ending = Ending()
+    code = ending.verify_during(ending.identity, ending.leaders.respond, add=False, sync=True)
+    assert code is ErrorCode.TRANSACTION_ABORTABLE
+    assert ending.state() == "CompleteCommit"
+
+
+def test_a_held_request_to_sync_follows_the_addition_of_its_partition(no_retries):
+    ending = Ending()
+    ending.request()
+    code = ending.verify_during(ending.identity, ending.leaders.respond, add=False, sync=True)
+    assert code is NONE
+    assert ending.image().is_synced
+
+
+def test_the_retries_of_a_batch_are_not_held_again():
+    ending = Ending(transaction_v2=True)
+    code = ending.verify_during(
+        ending.next_identity, lambda: ending.timers.advance(HOLD_SECONDS), add=True
+    )
+    assert code is CONCURRENT
