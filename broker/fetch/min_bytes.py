@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 MUST_READ: Final = 1 << 31
 """The count of a partition that may complete the fetch by itself. It exceeds any ``min_bytes``."""
 
-_SAMPLE_STEP: Final = 8  # also bounds the reads that misleading samples add to one wait
+_SAMPLE_STEP: Final = 8  # a sample takes one in so many changed partitions
 
 P = TypeVar("P", bound=Hashable)
 
@@ -99,7 +99,7 @@ class FetchCount:
         options = self._options
         min_bytes = min(options.min_bytes, options.max_bytes)
         self._bytes: ByteCount[Partition] = ByteCount(self._broker, options.request, min_bytes)
-        self._uncounted: Sequence[Partition] = ()
+        self._uncounted: Sequence[Partition] = ()  # changed, but only sampled so far
         unread = [
             read.partition
             for read in result.reads
@@ -131,10 +131,11 @@ class FetchCount:
 
     def _seem_to_suffice(self, changed: Sequence[Partition]) -> bool:
         """Judge many partitions by a sample, because counting them just before a read is wasted."""
-        sample, missing = changed[::_SAMPLE_STEP], self._bytes.missing
+        sample = changed[::_SAMPLE_STEP]
+        missing = self._bytes.missing
         self._bytes.update(sample, self._count)
-        added = missing - self._bytes.missing
-        return added * len(changed) >= missing * len(sample)
+        added_per_partition = (missing - self._bytes.missing) / len(sample)
+        return added_per_partition * len(changed) >= missing
 
     def _count(self, partition: Partition) -> int:
         """Return the most that a read of one partition could add towards ``min_bytes``."""
