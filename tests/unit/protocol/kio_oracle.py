@@ -21,6 +21,7 @@ from kio.static.primitive import TZAware, i32Timedelta, i64Timedelta
 
 from kavka.protocol.schema import ZERO_UUID, Field, Message, Struct
 
+_FIRST_OWN_TAG = 100  # see docs/contributing.md
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LAST_SECOND = 253_402_300_799  # the end of year 9999, the limit of datetime
 _LONGEST = 10**12  # milliseconds; kio converts to float, which loses precision above this
@@ -74,7 +75,7 @@ def kio_entity(cls: type[Message], folder: str, module: str, version: int) -> An
 
 def _standard_fields(cls: type[Struct]) -> list[Field]:
     """Return the fields without Kavka's own tags, which are sent only if set."""
-    return [field for field in cls.FIELDS if field.tag not in (554, 10_000)]
+    return [field for field in cls.FIELDS if field.tag is None or field.tag < _FIRST_OWN_TAG]
 
 
 @cache
