@@ -94,10 +94,13 @@ def _decide_later(
 ) -> Pending:
     """Finish validation and transaction verification asynchronously, then append and respond.
 
-    The connection handles no other request meanwhile, so that its requests stay in order.
+    The connection handles no other request before the append, so that its requests stay in order.
+    A large request keeps its frame, and the connection, until the response, so that one client
+    cannot fill the memory pool.
     """
     pending = Pending(exclusive=True)
-    if not request.connection.keep_frame():
+    keeps_frame = request.connection.keep_frame()
+    if not keeps_frame:
         # The receive buffer is reused as soon as the handler returns.
         for write in writes:
             write.copy_records()
@@ -118,6 +121,8 @@ def _decide_later(
             return
         if not isinstance(response, Pending):
             pending.complete(response)
+        elif not keeps_frame:
+            pending.end_exclusive()
 
     run_in_background(broker, run())
     return pending

@@ -407,6 +407,7 @@ class Connection(Pausable):
                     self._pause(IN_FLIGHT)
                 if response.exclusive:
                     self._pause(EXCLUSIVE)
+                    response.unpause = self._end_exclusive
                 return 0
             response = self._service.encode(response)
         size = writer.add(response)
@@ -440,7 +441,11 @@ class Connection(Pausable):
         if self._paused & IN_FLIGHT and len(writer.held or ()) <= context.limits.in_flight // 2:
             self._unpause(IN_FLIGHT)
         if pending.exclusive:
-            self._unpause(EXCLUSIVE)
+            self._end_exclusive()
+
+    def _end_exclusive(self) -> None:
+        """Go on with the requests that follow an exclusive one."""
+        self._unpause(EXCLUSIVE)
 
     def flush(self) -> None:
         """Send as much of the ready responses as the socket accepts."""

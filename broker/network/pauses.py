@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.context import ConnectionContext
     from kavka.config.listeners import Endpoint
 
-EXCLUSIVE: Final = 1  # until an exclusive request completes
+EXCLUSIVE: Final = 1  # until an exclusive request has taken effect
 IN_FLIGHT: Final = 2  # until the requests behind a pending one are down to half their limit
 OUTPUT: Final = 4  # until the client has read enough of its responses
 MEMORY: Final = 8  # until the pool frees memory for a large frame

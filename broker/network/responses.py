@@ -70,6 +70,7 @@ class Pending:
         "request",
         "response",
         "since",
+        "unpause",
         "when_done",
     )
 
@@ -81,6 +82,7 @@ class Pending:
         self.error: BaseException | None = None
         self.request: Any = None  # set by the service, which needs it to encode the response
         self.since = 0.0  # monotonic time at which the wait began; 0 before that
+        self.unpause: Callable[[], None] | None = None  # set by a connection that this pauses
         self.when_done: Callable[[], None] | None = None  # called once the handler is finished
         self._awaiter: Awaiter | None = None
         self._on_disconnect: Callable[[], None] | None = None
@@ -102,6 +104,13 @@ class Pending:
         """Complete with ``error``, as if the handler had raised it."""
         self.error = error
         self.complete(None)
+
+    def end_exclusive(self) -> None:
+        """Let the connection handle further requests, because this one has taken effect."""
+        assert self.exclusive and not self.done
+        self.exclusive = False
+        if self.unpause is not None and not self.cancelled:
+            self.unpause()
 
     def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` once if the client disconnects before completion."""

@@ -4,7 +4,12 @@ import pytest
 
 from kavka.broker.transactions.marker_sender import MarkerSender
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.messages.k00_produce import ProduceRequest
+from kavka.protocol.messages.k00_produce import (
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from kavka.protocol.messages.k10_find_coordinator import (
     FindCoordinatorRequest,
     FindCoordinatorResponse,
@@ -15,6 +20,7 @@ from kavka.protocol.messages.k24_add_partitions_to_txn import (
     AddPartitionsToTxnTopic,
     AddPartitionsToTxnTransaction,
 )
+from kavka.protocol.records.batch import Record, build_batch
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import pass_time
 from tests.support.wire_producer import TransactionalProducer
@@ -112,3 +118,40 @@ def test_another_brokers_request_is_not_held(client):
     (result,) = client.call(request, AddPartitionsToTxnResponse, 5).results_by_transaction
     code = result.topic_results[0].results_by_partition[0].partition_error_code
     assert code == ErrorCode.CONCURRENT_TRANSACTIONS
+
+
+def test_a_verified_batch_awaits_its_replicas_without_delaying_the_next(client):
+    cluster, producer = client.cluster, client.producer
+    link = cluster.run(cluster.network.connect(LEADER, 10.0))
+    results = []
+
+    async def send(partition, sequence):
+        batch = build_batch(
+            [Record(0, 1, None, b"value")],
+            base_offset=0,
+            producer_id=producer.producer_id,
+            producer_epoch=producer.epoch,
+            base_sequence=sequence,
+            transactional=True,
+        )
+        data = PartitionProduceData(index=partition, records=batch)
+        request = ProduceRequest(
+            transactional_id=producer.name,
+            acks=-1,
+            timeout_ms=10_000,
+            topic_data=[TopicProduceData(name="t", partition_data=[data])],
+        )
+        response = await link.send(request, ProduceResponse, 7, 10.0)
+        result = response.responses[0].partition_responses[0]
+        results.append((result.error_code, result.index, result.base_offset))
+
+    sent = [(0, 0), (0, 1), (1, 0), (1, 1)]
+    cluster.network.cut(LEADER, 2)
+    for partition, sequence in sent:
+        cluster.outside.start(send(partition, sequence))
+    pass_time(cluster, 0.5)
+    assert [cluster.log(LEADER, tp).log_end_offset for tp in cluster.tps] == [2, 2]
+    assert not results
+    cluster.network.heal(LEADER, 2)
+    cluster.wait(lambda: len(results) == len(sent))
+    assert results == [(NONE, *each) for each in sent]
