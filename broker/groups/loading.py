@@ -5,7 +5,6 @@ effect only when its commit marker is read. Whether it overrides another commit 
 position of the offset record, not on the position of the marker.
 """
 
-from collections.abc import Iterator
 from typing import TYPE_CHECKING, TypeAlias
 
 from kavka.broker.coordination.ownership import OwnedPartition
@@ -136,6 +135,7 @@ class GroupPartition(OwnedPartition):
         "share_groups",
         "share_partitions",
         "strays",
+        "unsynced_producers",
     )
 
     def __init__(self, index: int, leader_epoch: int) -> None:
@@ -150,6 +150,8 @@ class GroupPartition(OwnedPartition):
         Each maps to this log's end offset at the deletion. Later commits are for a new topic.
         """
         self._in_transactions: dict[int, set[str]] = {}  # producer id → groups
+        self.unsynced_producers: set[int] = set()
+        """The producers whose open transaction is known to have written no offset with a sync."""
 
     def hidden_share_partitions(self) -> int:
         """Count the partitions of the share groups that another group with the same id hides."""
@@ -160,15 +162,15 @@ class GroupPartition(OwnedPartition):
         """Return the partitions for which the group still has the offset of a deleted topic."""
         return group.offsets.written_before(self.deletions) if self.deletions else set()
 
-    def note_transaction(self, producer_id: int, group_id: str) -> None:
+    def note_transaction(
+        self, producer_id: int, group_id: str, *, may_be_synced: bool = True
+    ) -> None:
         """Record that a producer's open transaction contains offsets of this group."""
+        if may_be_synced:
+            self.unsynced_producers.discard(producer_id)
+        elif producer_id not in self._in_transactions:
+            self.unsynced_producers.add(producer_id)
         self._in_transactions.setdefault(producer_id, set()).add(group_id)
-
-    def pending_in(self, producer_id: int) -> Iterator[TopicPartition]:
-        """Yield the partitions that have an offset in a producer's open transaction."""
-        for group_id in self._in_transactions.get(producer_id, ()):
-            if (group := self.groups.get(group_id)) is not None:
-                yield from group.offsets.pending_in(producer_id)
 
     def end_transaction(self, producer_id: int, committed: bool, marker_offset: int) -> None:
         """Commit or abort a producer's pending offsets for the marker at ``marker_offset``.
@@ -184,3 +186,5 @@ class GroupPartition(OwnedPartition):
                     still_open.add(group_id)
         if still_open:
             self._in_transactions[producer_id] = still_open
+        else:
+            self.unsynced_producers.discard(producer_id)

@@ -223,7 +223,11 @@ class OffsetManager:
                     group.offsets.begin(partition, position, value.offset)
             else:
                 # Register at append time: the marker's replication may be reported before ours.
-                self._note_transactional(group, producer, placed)
+                for partition, value, position in placed:
+                    group.offsets.put_transactional(
+                        producer.producer_id, partition, value, position
+                    )
+                owned.note_transaction(producer.producer_id, group.group_id, may_be_synced=sync)
 
         def respond(code: ErrorCode) -> None:
             error = commit_error(code)
@@ -276,17 +280,6 @@ class OffsetManager:
             sync=True,
         )
 
-    def _note_transactional(
-        self,
-        group: AnyGroup,
-        producer: TransactionalProducer,
-        placed: Iterable[tuple[TopicPartition, CommittedOffset, int]],
-    ) -> None:
-        for partition, value, position in placed:
-            group.offsets.put_transactional(producer.producer_id, partition, value, position)
-        owned = self._registry.owner_of(group.group_id)
-        owned.note_transaction(producer.producer_id, group.group_id)
-
     # -- reading ----------------------------------------------------------------------------
 
     def fetch(
@@ -327,11 +320,12 @@ class OffsetManager:
         return ErrorCode.NONE
 
     def is_synced(self, partition: int, producer_id: int) -> bool:
-        """Return whether a producer's pending offsets may belong to a topic that syncs."""
+        """Return whether a producer's open transaction may have synced offsets.
+
+        The pending offsets cannot tell, because their topic may have changed or gone since.
+        """
         owned = self._registry.partition(partition)
-        if owned is None or owned.loading or owned.failed:
-            return True
-        return self._any_synced(owned.pending_in(producer_id))
+        return owned is None or producer_id not in owned.unsynced_producers
 
     def end_transaction(
         self, partition: int, producer_id: int, committed: bool, marker_offset: int = LOG_END

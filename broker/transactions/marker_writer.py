@@ -20,7 +20,7 @@ class TransactionalOffsets(Protocol):
     """The group coordinator's part in the markers of ``__consumer_offsets``."""
 
     def is_synced(self, partition: int, producer_id: int) -> bool:
-        """Return whether a producer's pending offsets may belong to a topic that syncs."""
+        """Return whether a producer's open transaction may have synced offsets."""
 
     def end_transaction(
         self, partition: int, producer_id: int, committed: bool, marker_offset: int

@@ -6,6 +6,7 @@ import random
 import pytest
 
 from kavka.broker.groups.offset_manager import OffsetManager
+from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from tests.simulator.blackouts import client
@@ -98,6 +99,26 @@ def test_a_transaction_stays_synced_when_its_coordinator_restarts():
     restart(site)
     synced = synced_topics(site, producer.end(commit=True))
     assert synced == [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("change", ["topic deleted", "topic unsynced", "group deleted"])
+def test_the_marker_of_synced_offsets_syncs_whatever_has_changed_since(change, restarts):
+    site = Site(1, 0)
+    producer = warm_pipeline(site, 1, SYNCED)
+    site.run(producer.send_offset("input", 2))
+    if change == "topic deleted":
+        request = k20.DeleteTopicsRequest(topic_names=["input"], timeout_ms=5000)
+        work = producer.call(None, request, k20.DeleteTopicsResponse, 3)
+    elif change == "topic unsynced":
+        work = producer.configure(TOPIC_RESOURCE, "input", {"flush.messages": "1000"})
+    else:
+        work = producer.delete_group()
+    synced_topics(site, work)
+    if restarts:
+        restart(site)
+        site.sleep(1)
+    assert GROUP_METADATA_TOPIC in synced_topics(site, producer.end(commit=False))
 
 
 @pytest.mark.parametrize(("configs", "expected"), [({}, []), (SYNCED, ["dlq.jobs"] * 3)])

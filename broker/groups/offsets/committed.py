@@ -7,7 +7,7 @@ later in the log always wins, even if its replication is reported first. The sta
 what a reload would produce.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from kavka.protocol.schema import ZERO_UUID
@@ -103,10 +103,6 @@ class GroupOffsets:
             return False
         may_have_pending = partition in self._in_flight or self._transactional
         return offset >= (self.highest(partition) if may_have_pending else known)
-
-    def pending_in(self, producer_id: int) -> Iterable[TopicPartition]:
-        """Return the partitions that have an offset in a producer's open transaction."""
-        return self._transactional.get(producer_id, ())
 
     def partitions(self) -> set[TopicPartition]:
         """Return all partitions that have a committed or pending offset."""
