@@ -30,6 +30,7 @@ _CHECKS_TO_PROBE: Final = 2
 _TIMEOUTS_PER_JOB: Final = 4  # for a flush or a read that hangs although probes succeed
 _SLOW_SECONDS: Final = 0.25  # for one probe
 _MEASURE_SECONDS: Final = 1.5  # in which a disk that is not slow completes one fast probe
+_OFFLINE_SYNC_SECONDS: Final = 2.0  # less than the deadline of a StopReplica request
 
 
 class WatchedPool:
@@ -161,6 +162,17 @@ class Disk:
                 self._synced_removals = covered
 
         return self._small_syncs.run(sync)
+
+    async def try_to_sync_removals(self) -> None:
+        """Sync the removals of an offline directory, or else mark it as stalled. Raises OSError.
+
+        A failed disk may never respond, and :meth:`check` is no longer called for it.
+        """
+        try:
+            async with asyncio.timeout(_OFFLINE_SYNC_SECONDS):
+                await self.sync_removals()
+        except TimeoutError:
+            self.is_stalled = True
 
     def check(self, timeout_seconds: float) -> None:
         """Update ``is_stalled``. Call this every ``CHECK_SECONDS``."""

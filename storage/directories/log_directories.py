@@ -7,7 +7,7 @@ import asyncio
 import contextlib
 import errno
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from enum import Enum, auto
 from threading import Lock
 from typing import Final, Protocol
@@ -324,7 +324,7 @@ class LogDirectories:
                     self.on_io_error(directory, error)
             synced()
 
-        syncs = (self._disks[each.path].sync_removals() for each in due)
+        syncs = map(self._sync_removals, due)
         asyncio.gather(*syncs, return_exceptions=True).add_done_callback(done)
 
     def _needs_sync(self, directory: LogDirectory) -> bool:
@@ -332,7 +332,11 @@ class LogDirectories:
         if directory.offline is None:
             return disk.has_unsynced_removals
         # Its disk may still work. If not, further attempts would delay deletions on other disks.
-        return disk.has_new_removals
+        return disk.has_new_removals and not disk.is_stalled
+
+    def _sync_removals(self, directory: LogDirectory) -> Awaitable[None]:
+        disk = self._disks[directory.path]
+        return disk.sync_removals() if directory.offline is None else disk.try_to_sync_removals()
 
     # -- slow and stalled disks ---------------------------------------------------------------
 

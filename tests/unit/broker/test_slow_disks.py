@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import errno
 import sys
 import threading
 import time
@@ -22,6 +23,7 @@ from kavka.protocol.messages.k19_create_topics import (
     CreateTopicsRequest,
     CreateTopicsResponse,
 )
+from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.runtime import platform
 from kavka.storage.fs import Buffer, File, FileSystem
@@ -191,6 +193,35 @@ def test_deleting_a_log_does_not_wait_for_its_hung_flush(tmp_path: Path) -> None
         fs.released.set()
         flushing.join()
     assert not (tmp_path / "epochs").exists()  # the name may belong to a new log by now
+
+
+def test_a_hung_offline_disk_delays_only_one_deletion(tmp_path: Path) -> None:
+    def create(port: int) -> None:
+        with WireClient(port) as client:
+            client.create_topics("first", "second", partitions=2)
+
+    def delete_first(port: int) -> int:
+        request = DeleteTopicsRequest(topic_names=["first"], timeout_ms=15_000)
+        with WireClient(port, timeout=PATIENCE) as client:
+            return client.call(request, DeleteTopicsResponse, 4).responses[0].error_code
+
+    async def scenario(server: Server, fs: SlowDisk) -> None:
+        port, logs = server.bound[0].port, server.broker.logs
+        await asyncio.to_thread(create, port)
+        _, offline = logs.directories
+        logs.directories.failed(offline, OSError(errno.EIO, "the disk has failed"))
+        fs.hung = offline.path
+        fs.sync_dir = lambda path: fs.fdatasync(File(-1, path))
+        assert not await asyncio.to_thread(delete_first, port)
+        assert fs.is_waiting.wait(PATIENCE)
+
+        (second,) = offline.logs
+        logs.delete(second.topic_partition)
+        synced = asyncio.Event()
+        logs.directories.sync_directories(synced.set)
+        assert synced.is_set()
+
+    with_broker(tmp_path, scenario)
 
 
 def test_a_long_flush_counts_as_a_stall_only_much_later_than_a_probe(tmp_path: Path) -> None:
