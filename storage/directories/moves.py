@@ -145,13 +145,20 @@ class LogDirMover:
         self.cancel(topic_partition)
         if self._logs.directory_of(topic_partition) is target:
             return
-        first = current.segments.first.base_offset
         try:
-            future = self._logs.load_copy(current, os.path.join(path, name), first)
+            future = self._create_future(current, os.path.join(path, name))
         except OSError as error:
             directories.on_io_error(target, error)
             raise storage_error(error, f"move {topic_partition} to {path}") from error
         self._begin(current, future, target)
+
+    def _create_future(self, current: Log, path: str) -> Log:
+        """Create an empty future log. Raises OSError, and then leaves no directory behind."""
+        try:
+            return self._logs.load_copy(current, path, current.segments.first.base_offset)
+        except OSError:
+            self._logs.remover.remove_directory(path, 0)
+            raise
 
     def _begin(self, current: Log, future: Log, target: LogDirectory) -> None:
         """Start a task that copies the current log into the future log.
@@ -186,9 +193,7 @@ class LogDirMover:
         assert home is not None
         self.cancel(tp)  # it would fail at the damage
         path = os.path.join(home.path, future_directory(tp, self._random))
-        move = LogDirMove(
-            current, self._logs.load_copy(current, path, current.segments.first.base_offset), home
-        )
+        move = LogDirMove(current, self._create_future(current, path), home)
         move.future.health.on_error = current.health.on_error
         self._moves[tp] = move
         self._logs.abort_cleaning(current)

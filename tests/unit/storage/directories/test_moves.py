@@ -441,3 +441,23 @@ def test_moves_share_the_rate(tmp_path: Path, batches: int) -> None:
         await until(lambda: not third.lag)
 
     run(tmp_path, test)
+
+
+@pytest.mark.parametrize("is_rebuild", [False, True])
+def test_a_copy_that_cannot_be_created_leaves_no_directory(tmp_path, monkeypatch, is_rebuild):
+    def fill_disk(of, path, offset):
+        os.mkdir(path)
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    async def test(world: World) -> None:
+        log = world.log()
+        monkeypatch.setattr(world.manager, "load_copy", fill_disk)
+        if is_rebuild:
+            with pytest.raises(OSError, match="No space"):
+                await world.manager.mover.rebuild(log, None, None)
+        else:
+            with pytest.raises(KafkaError, match="No space"):
+                world.move(1)
+        await until(lambda: world.names(0) + world.names(1) == ["orders-0"])
+
+    run(tmp_path, test)
