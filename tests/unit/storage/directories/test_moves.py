@@ -446,7 +446,7 @@ def test_moves_share_the_rate(tmp_path: Path, batches: int) -> None:
 @pytest.mark.parametrize("is_rebuild", [False, True])
 def test_a_copy_that_cannot_be_created_leaves_no_directory(tmp_path, monkeypatch, is_rebuild):
     def fill_disk(of, path, offset):
-        os.mkdir(path)
+        Path(path).mkdir()
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
     async def test(world: World) -> None:
