@@ -7,7 +7,7 @@ epoch, it returns the largest earlier one, and the comparison repeats until the 
 
 If the fetch offset is out of range, the follower gets the leader's log start and end offsets with
 ListOffsets, and truncates or resets its log to fall between them. It also needs the start offset if
-the truncation has left its log overcompacted, because it then copies the leader's.
+the truncation has left its log overcompacted or empty, because it then copies the leader's.
 """
 
 import logging
@@ -293,13 +293,14 @@ class LogReconciler:
                     partition_log.log_end_offset,
                     high_watermark,
                 )
+            state.must_store_epochs |= cut
             if not done:
                 self._partitions.reconcile(state)
-            elif state.partition.lacks_compacted_records:
+            elif state.partition.lacks_compacted_records or state.partition.may_lack_reused_offsets:
                 state.stage = FetchStage.LOCATE
                 self._partitions.reconcile(state)
             else:
-                self._partitions.settle(state, always=cut)
+                self._partitions.settle(state, always=state.must_store_epochs)
 
         if not cut and partition_log.offline is None:
             finish(None)
@@ -334,6 +335,10 @@ class LogReconciler:
         """Truncate or reset the local log so that it ends within the leader's offset range."""
         partition_log = state.partition.log
         ours = range(partition_log.log_start_offset, partition_log.log_end_offset)
+        leader_starts_earlier = start < partition_log.deleted_before
+        if leader_starts_earlier and state.partition.may_lack_reused_offsets:
+            self._reset(state, start, is_after_loss=False)
+            return
         match out_of_range(ours, range(start, end), state.leader_deleted_before):
             case OutOfRange.AHEAD:
                 self._truncate(state, end)
@@ -341,7 +346,7 @@ class LogReconciler:
                 why = "it was compacted in favour of records that the leader lacks"
                 self._partitions.replace_log(state, max(start, ours.start), why)
             case OutOfRange.IN_RANGE:
-                self._partitions.settle(state, always=False)
+                self._partitions.settle(state, always=state.must_store_epochs)
             case OutOfRange.HAS_LOST_RECORDS:
                 why = "the leader has lost its oldest segments"
                 self._partitions.replace_log(state, start, why)

@@ -207,9 +207,21 @@ class Partition:
     @property
     def lacks_compacted_records(self) -> bool:
         """Whether this follower's log is overcompacted, and so must not join the ISR."""
+        return self.log.is_overcompacted and self._may_have_missed_unclean_election
+
+    @property
+    def may_lack_reused_offsets(self) -> bool:
+        """Whether the leader may have other records at offsets that this follower has deleted.
+
+        A log without records has no leader epoch that would reveal this.
+        """
+        is_emptied = 0 < self.log.log_start_offset == self.log.log_end_offset
+        return is_emptied and self._may_have_missed_unclean_election
+
+    @property
+    def _may_have_missed_unclean_election(self) -> bool:
         # An unclean election empties the ISR and the ELR, so their members have not suffered one.
-        may_be_elected = self.node_id in (*self.isr.members, *self.isr.eligible)
-        return self.log.is_overcompacted and not may_be_elected
+        return self.node_id not in (*self.isr.members, *self.isr.eligible)
 
     # -- leadership -------------------------------------------------------------------------
 
