@@ -123,14 +123,19 @@ class LeaderEpochCache:
         self._expected = ()
 
     def _continuing(self, entries: Iterable[EpochEntry], offset: int = 0) -> tuple[EpochEntry, ...]:
-        """Return the entries from ``offset`` that can follow the cache in ascending order."""
+        """Return the entries from ``offset`` that can follow the cache in ascending order.
+
+        The first may start where the latest epoch does, if that has no records left.
+        """
         found = []
-        last = self.latest or EpochEntry(UNDEFINED_EPOCH, UNDEFINED_OFFSET)
+        epoch = self.latest_epoch
+        if self._starts:
+            offset = max(offset, self._starts[-1])
         for entry in entries:
-            is_ascending = entry.epoch > last.epoch and entry.start_offset > last.start_offset
-            if is_ascending and entry.start_offset >= offset:
+            if entry.epoch > epoch and entry.start_offset >= offset:
                 found.append(entry)
-                last = entry
+                epoch = entry.epoch
+                offset = entry.start_offset + 1
         return tuple(found)
 
     def replay(self, epoch: int, base_offset: int) -> None:
@@ -229,7 +234,11 @@ class LeaderEpochCache:
 
     def encode(self) -> bytes:
         """Return the contents of the checkpoint file, for a thread to write."""
-        return encode_epochs([*self.entries(), *self._continuing(self._expected)])
+        own = self.entries()
+        expected = self._continuing(self._expected)
+        if own and expected and expected[0].start_offset == own[-1].start_offset:
+            own.pop()
+        return encode_epochs([*own, *expected])
 
     def save(self, fs: FileSystem, *, sync: bool = True) -> None:
         """Write the checkpoint file if the cache has unsaved changes (``dirty``). Raises OSError.

@@ -169,3 +169,17 @@ def test_a_checkpoint_that_is_not_ascending_is_corrupt() -> None:
     for entries in ([(3, 0), (3, 5)], [(3, 5), (2, 9)], [(1, 5), (2, 5)]):
         with pytest.raises(CorruptCheckpoint, match="not ascending"):
             cache(*entries)
+
+
+@pytest.mark.parametrize("is_emptied_first", [False, True])
+def test_an_expected_epoch_replaces_one_whose_records_were_all_deleted(is_emptied_first):
+    epochs = cache((0, 0))
+    hidden = [EpochEntry(1, 5), EpochEntry(2, 6)]
+    if is_emptied_first:
+        epochs.truncate_from_start(5)
+    assert epochs.expect(hidden, 5)
+    epochs.truncate_from_start(5)
+    assert not epochs.expect(hidden, 5)
+    assert epochs.encode() == cache(*hidden).encode()
+    epochs.pass_gap(range(5, 8))
+    assert epochs.entries() == hidden
