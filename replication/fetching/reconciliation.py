@@ -335,9 +335,14 @@ class LogReconciler:
         """Truncate or reset the local log so that it ends within the leader's offset range."""
         partition_log = state.partition.log
         ours = range(partition_log.log_start_offset, partition_log.log_end_offset)
+        # Only a Fetch from below the leader's start tells whether it deleted or lost those offsets.
+        has_fetched = state.last_params is not None
+        if ours.stop < start and not has_fetched:
+            self._partitions.settle(state, always=state.must_store_epochs)
+            return
         leader_starts_earlier = start < partition_log.deleted_before
         if leader_starts_earlier and state.partition.may_lack_reused_offsets:
-            self._reset(state, start, is_after_loss=False)
+            self._reset(state, start, is_after_loss=False, below=1)  # to cause such a Fetch
             return
         match out_of_range(ours, range(start, end), state.leader_deleted_before):
             case OutOfRange.AHEAD:
@@ -355,8 +360,10 @@ class LogReconciler:
             case OutOfRange.BEHIND_DELETION:
                 self._reset(state, start, is_after_loss=False)
 
-    def _reset(self, state: PartitionFetchState, start: int, *, is_after_loss: bool) -> None:
-        """Empty the local log, and continue at the leader's log start offset."""
+    def _reset(
+        self, state: PartitionFetchState, start: int, *, is_after_loss: bool, below: int = 0
+    ) -> None:
+        """Empty the local log, and continue ``below`` offsets before the leader's log start."""
         partition_log = state.partition.log
         log.warning(
             "Reset the log to the leader's log start offset partition=%s leader=%d end=%d "
@@ -370,7 +377,7 @@ class LogReconciler:
             if is_after_loss:
                 restart_after_lost_head(partition_log, start, state.leader_deleted_before)
             else:
-                truncate_fully(partition_log, start)
+                truncate_fully(partition_log, max(start - below, 0))
         except KafkaError as error:
             self._partitions.on_local_error(state, error)
             return
