@@ -3,6 +3,7 @@
 import pytest
 
 from kavka.broker.transactions.marker_sender import MarkerSender
+from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import (
     PartitionProduceData,
@@ -39,6 +40,7 @@ class Client:
     def __init__(self):
         self.cluster = cluster = Cluster(
             PARTITIONS,
+            log_segment_bytes=str(1 << 20),
             transaction_state_log_num_partitions="3",
             log_message_timestamp_after_max_ms=str(2**62),  # the producer has the real time
         )
@@ -120,14 +122,15 @@ def test_another_brokers_request_is_not_held(client):
     assert code == ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-def test_a_verified_batch_awaits_its_replicas_without_delaying_the_next(client):
+@pytest.mark.parametrize(("size", "ends"), [(5, [2, 2]), (RECEIVE_BUFFER_BYTES, [1, 0])])
+def test_only_a_large_verified_batch_delays_the_next_until_it_is_replicated(client, size, ends):
     cluster, producer = client.cluster, client.producer
     link = cluster.run(cluster.network.connect(LEADER, 10.0))
     results = []
 
     async def send(partition, sequence):
         batch = build_batch(
-            [Record(0, 1, None, b"value")],
+            [Record(0, 1, None, bytes(size))],
             base_offset=0,
             producer_id=producer.producer_id,
             producer_epoch=producer.epoch,
@@ -150,7 +153,7 @@ def test_a_verified_batch_awaits_its_replicas_without_delaying_the_next(client):
     for partition, sequence in sent:
         cluster.outside.start(send(partition, sequence))
     pass_time(cluster, 0.5)
-    assert [cluster.log(LEADER, tp).log_end_offset for tp in cluster.tps] == [2, 2]
+    assert [cluster.log(LEADER, tp).log_end_offset for tp in cluster.tps] == ends
     assert not results
     cluster.network.heal(LEADER, 2)
     cluster.wait(lambda: len(results) == len(sent))
