@@ -347,6 +347,8 @@ class LogDirectory:
         for topic_partition, each in logs.items():
             if self.recovery_points.get(topic_partition, 0) > each.recovery_point:
                 stale.add(RECOVERY_POINTS)
+            if self.log_start_offsets.get(topic_partition, 0) > each.log_end_offset:
+                stale.add(LOG_START_OFFSETS)
             confirmed = min(self.cleaned_to(each), each.bounds.value.clean_to)
             if self.cleaner_offsets.get(topic_partition, 0) > confirmed:
                 del self.cleaner_offsets[topic_partition]

@@ -3,8 +3,9 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
+from kavka.storage.checkpoints import LOG_START_OFFSETS, write_offsets
 from tests.simulator.clients import values_of
-from tests.simulator.cluster import Cluster
+from tests.simulator.cluster import TP, Cluster
 from tests.simulator.steps import kill, pass_time, produce, start, state
 
 pytestmark = pytest.mark.simulator
@@ -63,3 +64,50 @@ def test_it_is_not_reset_if_the_leader_has_deleted_the_same_records(caplog):
     start(cluster, 3)
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
     assert "Reset the log" not in caplog.text
+
+
+def lose_first_segment(cluster, number):
+    """Restart the leader without its first segment."""
+    second = cluster.log(number).segments.first.next_base
+    pass_time(cluster, 6)  # the high watermark is checkpointed
+    kill(cluster, number)
+    fs = cluster.nodes[number].fs
+    for name in fs.listdir("/data/t-0"):
+        if name.startswith(f"{0:020}"):
+            fs.unlink(f"/data/t-0/{name}")
+    start(cluster, number)
+    cluster.wait(lambda: cluster.leads(number))
+    assert (cluster.log(number).deleted_before, cluster.log(number).log_start_offset) == (0, second)
+
+
+@pytest.mark.parametrize(("size", "is_behind"), [(1, True), (1500, False)])
+def test_it_does_not_take_the_leaders_lost_segment_for_a_deletion(size, is_behind):
+    cluster = Cluster(min_insync_replicas="1", log_retention_ms="-1")
+    for _ in range(OLD_RECORDS):
+        assert cluster.produce(bytes(size)) is ErrorCode.NONE
+    empty(cluster, 3)
+    kill(cluster, 3, 2)
+    for _ in range(8):
+        assert cluster.produce(bytes(1000)) is ErrorCode.NONE
+    lose_first_segment(cluster, 1)
+    first = cluster.log(1).log_start_offset
+    assert (first > OLD_RECORDS) is is_behind
+
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 3})
+    assert (cluster.log(3).deleted_before, cluster.log(3).log_start_offset) == (0, first)
+
+
+def test_a_start_offset_from_before_the_reset_does_not_hide_later_records():
+    cluster = Cluster(log_retention_ms="-1", log_initial_task_delay_ms="30000")
+    kill(cluster, 3)
+    # A kill between a reset and its checkpoint leaves a start offset past the log's end.
+    fs = cluster.nodes[3].fs
+    fs.atomic_write(f"/data/t-0/{0:020}.log", b"")
+    write_offsets(fs, f"/data/{LOG_START_OFFSETS}", {TP: OLD_RECORDS})
+    produce(cluster, OLD_RECORDS + 2)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    kill(cluster, 3)
+    start(cluster, 3)
+    assert cluster.log(3).log_start_offset == 0
