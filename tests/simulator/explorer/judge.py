@@ -26,6 +26,7 @@ from tests.simulator.explorer.rules import Content
 
 PATIENCE = 90.0  # virtual seconds for each stage of a recovery
 _ATTEMPTS = 20
+_QUEUE_SECONDS = 3.0
 
 
 def _epoch_starts(log: Log, start: int) -> tuple:
@@ -47,6 +48,9 @@ class Judge:
 
     def inspect(self) -> None:
         self._until("no recovery", self._unfinished_work)
+        if self.model.has_abandoned_request:  # it may still be in the controller's queue
+            self.site.sleep(_QUEUE_SECONDS)
+            self._until("no recovery", self._unfinished_work)
         if self.model.transactions:
             self._do(Transactor, Transactor.initialize)
         ledgers = self.model.ledgers.values()

@@ -177,6 +177,7 @@ class Model:
         self.producer_ids: set[int] = set()
         self.producer_epochs: set[tuple[int, int]] = set()  # of initializations, with the id
         self.may_have_strays = False  # after a fault of a disk, or a loss of records
+        self.has_abandoned_request = False  # since the last inspection
         self.serials = itertools.count()
         self.replicas = {
             name: Replicas(site, name) for name in (OFFSETS, TRANSACTIONS, SHARE_STATE)
@@ -213,6 +214,7 @@ class Model:
 
     def note_recovery(self) -> None:
         """Note that an inspection has found all requests and transactions finished."""
+        self.has_abandoned_request = False
         for transaction in self.transactions:
             transaction.finished_at = min(transaction.finished_at, self.site.world.now)
         for replicas in self.replicas.values():
