@@ -36,7 +36,6 @@ class PartitionFetchState:
         "first_fetch",
         "has_synced_committed",
         "last_params",
-        "leader_deleted_before",
         "leader_end_offset",
         "leader_epoch",
         "max_batch_epoch",
@@ -59,7 +58,6 @@ class PartitionFetchState:
         self.must_store_epochs = False  # before the next fetch
         self.not_before = 0.0  # monotonic seconds
         self.leader_end_offset = -1  # the leader's high watermark in its last response
-        self.leader_deleted_before = -1  # from its last error, if its log starts later than that
         self.unsaved_starts = 0  # new log start offsets that a crash would still undo
         self.has_synced_committed = False  # a flush has reached the leader's high watermark
         self.last_params: PartitionFetchParams | None = None

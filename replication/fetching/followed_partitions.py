@@ -163,6 +163,7 @@ class FollowedPartitions:
         The log is flushed if a flush is due or if ``always`` is set. The flush must come before the
         fetch, because the leader treats all records below the fetch offset as durable.
         """
+        state.partition.reconciled_epoch = state.leader_epoch
         if state.partition.is_new_copy:
             state.note_copy_progress()
         if not always and not state.must_flush:
@@ -351,7 +352,6 @@ class FollowedPartitions:
 
     def _take(self, state: PartitionFetchState, data: PartitionData) -> None:
         if data.error_code:
-            state.leader_deleted_before = data.log_start_offset
             self.on_error(state, data.error_code)
             return
         partition = state.partition

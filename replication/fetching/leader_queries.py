@@ -96,6 +96,35 @@ def read_offsets(body: memoryview) -> OffsetResults:
     }
 
 
+def deletions_request(node_id: int, states: Iterable[PartitionFetchState]) -> FetchRequest:
+    """Build a Fetch below every log's start, whose errors reveal the leader's lost segments."""
+    topics: dict[str, FetchTopic] = {}
+    for state in states:
+        tp = state.topic_partition
+        topics.setdefault(tp.topic, FetchTopic(topic=tp.topic)).partitions.append(
+            FetchPartition(
+                partition=tp.partition,
+                current_leader_epoch=state.leader_epoch,
+                fetch_offset=-1,
+                partition_max_bytes=1,
+            )
+        )
+    return FetchRequest(replica_id=node_id, topics=list(topics.values()))
+
+
+def read_deletions(body: memoryview) -> dict[TopicPartition, int]:
+    """Return the offsets below which the leader has deleted on purpose. Raises MalformedFrame.
+
+    An offset is -1 unless the leader's log starts later than that.
+    """
+    return {
+        TopicPartition(topic.topic, data.partition_index): data.log_start_offset
+        for topic in codec.decode(FetchResponse, body, FETCH_VERSION).responses
+        for data in topic.partitions
+        if data.error_code == ErrorCode.OFFSET_OUT_OF_RANGE
+    }
+
+
 def batch_request(node_id: int, state: PartitionFetchState, offset: int) -> FetchRequest:
     """Build a request for the leader's first batch at or past ``offset``."""
     topic, index = state.topic_partition

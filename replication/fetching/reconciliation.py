@@ -21,6 +21,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k23_offset_for_leader_epoch import EpochEndOffset as EpochResult
 from kavka.protocol.schema import Message
+from kavka.protocol.topics import TopicPartition
 from kavka.replication.fetching.fetch_state import FetchStage, PartitionFetchState
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.leader_queries import (
@@ -29,9 +30,11 @@ from kavka.replication.fetching.leader_queries import (
     OFFSETS_VERSION,
     OffsetResults,
     batch_request,
+    deletions_request,
     epochs_request,
     offsets_request,
     read_base_offset,
+    read_deletions,
     read_epochs,
     read_offsets,
 )
@@ -181,15 +184,7 @@ class LogReconciler:
             request = epochs_request(node_id, comparing)
             self._send(request, EPOCHS_VERSION, partial(self._compared, comparing))
         if locating:
-            ends: OffsetResults = {}
-
-            def take_ends(body: memoryview) -> SlicedWork[None]:
-                ends.update(read_offsets(body))
-                yield
-
-            self._send(offsets_request(node_id, locating, LATEST), OFFSETS_VERSION, take_ends)
-            request_of_starts = offsets_request(node_id, locating, EARLIEST)
-            self._send(request_of_starts, OFFSETS_VERSION, partial(self._located, locating, ends))
+            self._locate(locating)
 
     # -- truncation by leader epoch -----------------------------------------------------------
 
@@ -313,8 +308,31 @@ class LogReconciler:
 
     # -- offset out of range ------------------------------------------------------------------
 
+    def _locate(self, states: list[PartitionFetchState]) -> None:
+        """Ask what the leader has deleted on purpose, and where its log ends and starts."""
+        deletions: dict[TopicPartition, int] = {}
+        ends: OffsetResults = {}
+
+        def take_deletions(body: memoryview) -> SlicedWork[None]:
+            deletions.update(read_deletions(body))
+            yield
+
+        def take_ends(body: memoryview) -> SlicedWork[None]:
+            ends.update(read_offsets(body))
+            yield
+
+        node_id = self._node_id
+        take_starts = partial(self._located, states, deletions, ends)
+        self._send(deletions_request(node_id, states), FETCH_VERSION, take_deletions)
+        self._send(offsets_request(node_id, states, LATEST), OFFSETS_VERSION, take_ends)
+        self._send(offsets_request(node_id, states, EARLIEST), OFFSETS_VERSION, take_starts)
+
     def _located(
-        self, requested: list[PartitionFetchState], ends: OffsetResults, body: memoryview
+        self,
+        requested: list[PartitionFetchState],
+        deletions: dict[TopicPartition, int],
+        ends: OffsetResults,
+        body: memoryview,
     ) -> SlicedWork[None]:
         starts = read_offsets(body)
         for state in requested:
@@ -328,23 +346,24 @@ class LogReconciler:
                 self._partitions.pause(state, "missing from the ListOffsets response")
             elif start.error_code != ErrorCode.NONE or end.error_code != ErrorCode.NONE:
                 self._partitions.on_error(state, start.error_code or end.error_code)
+            elif tp not in deletions:
+                self._partitions.pause(state, "no log start offset in the Fetch response")
             else:
-                self._move_into(state, start.offset, end.offset)
+                self._move_into(state, start.offset, end.offset, deletions[tp])
 
-    def _move_into(self, state: PartitionFetchState, start: int, end: int) -> None:
+    def _move_into(
+        self, state: PartitionFetchState, start: int, end: int, deleted_before: int
+    ) -> None:
         """Truncate or reset the local log so that it ends within the leader's offset range."""
         partition_log = state.partition.log
         ours = range(partition_log.log_start_offset, partition_log.log_end_offset)
-        # Only a Fetch from below the leader's start tells whether it deleted or lost those offsets.
-        has_fetched = state.last_params is not None
-        if ours.stop < start and not has_fetched:
-            self._partitions.settle(state, always=state.must_store_epochs)
+        if not 0 <= deleted_before < start:  # the leader has lost no segment
+            deleted_before = start
+        has_deleted_more = partition_log.deleted_before > deleted_before
+        if has_deleted_more and state.partition.may_lack_reused_offsets:
+            self._reset(state, start, deleted_before)
             return
-        leader_starts_earlier = start < partition_log.deleted_before
-        if leader_starts_earlier and state.partition.may_lack_reused_offsets:
-            self._reset(state, start, is_after_loss=False, below=1)  # to cause such a Fetch
-            return
-        match out_of_range(ours, range(start, end), state.leader_deleted_before):
+        match out_of_range(ours, range(start, end), deleted_before):
             case OutOfRange.AHEAD:
                 self._truncate(state, end)
             case OutOfRange.IN_RANGE if state.partition.lacks_compacted_records:
@@ -355,15 +374,11 @@ class LogReconciler:
             case OutOfRange.HAS_LOST_RECORDS:
                 why = "the leader has lost its oldest segments"
                 self._partitions.replace_log(state, start, why)
-            case OutOfRange.BEHIND_LOSS:
-                self._reset(state, start, is_after_loss=True)
-            case OutOfRange.BEHIND_DELETION:
-                self._reset(state, start, is_after_loss=False)
+            case OutOfRange.BEHIND_LOSS | OutOfRange.BEHIND_DELETION:
+                self._reset(state, start, deleted_before)
 
-    def _reset(
-        self, state: PartitionFetchState, start: int, *, is_after_loss: bool, below: int = 0
-    ) -> None:
-        """Empty the local log, and continue ``below`` offsets before the leader's log start."""
+    def _reset(self, state: PartitionFetchState, start: int, deleted_before: int) -> None:
+        """Empty the local log, and continue at the leader's log start offset."""
         partition_log = state.partition.log
         log.warning(
             "Reset the log to the leader's log start offset partition=%s leader=%d end=%d "
@@ -374,10 +389,10 @@ class LogReconciler:
             start,
         )
         try:
-            if is_after_loss:
-                restart_after_lost_head(partition_log, start, state.leader_deleted_before)
+            if deleted_before < start:
+                restart_after_lost_head(partition_log, start, deleted_before)
             else:
-                truncate_fully(partition_log, max(start - below, 0))
+                truncate_fully(partition_log, start)
         except KafkaError as error:
             self._partitions.on_local_error(state, error)
             return

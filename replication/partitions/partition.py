@@ -120,6 +120,7 @@ class Partition:
         "led_since",
         "log",
         "node_id",
+        "reconciled_epoch",
         "remotes",
         "repair",
         "replicas",
@@ -175,6 +176,7 @@ class Partition:
         self.repair = RepairState()
         self.traffic = PartitionTraffic()
         self.failed_writes: FailedWrites | None = None
+        self.reconciled_epoch = -1  # the last leader epoch in which this follower began to fetch
         self.audited_copy: object = None  # identifies the last audited AppendCopy request
         self._clock = clock or SystemClock()
         self._lag_max = lag_max
@@ -216,7 +218,9 @@ class Partition:
         A log without records has no leader epoch that would reveal this.
         """
         is_emptied = 0 < self.log.log_start_offset == self.log.log_end_offset
-        return is_emptied and self._may_have_missed_unclean_election
+        # Once it has fetched, it may have rejoined the ISR without being told.
+        is_reconciled = self.reconciled_epoch == self.leader_epoch
+        return is_emptied and not is_reconciled and self._may_have_missed_unclean_election
 
     @property
     def _may_have_missed_unclean_election(self) -> bool:

@@ -336,3 +336,23 @@ def test_kafka_ignores_the_leader_epochs_of_a_compacted_log(mixed: Mixed) -> Non
     copied = (mixed.directory / "data" / segment).read_bytes()
     assert copied.count(b"value") >= 2
     assert copied == (ours[1].data_dir / segment).read_bytes()
+
+
+@pytest.mark.long
+def test_followers_find_the_log_start_of_a_kafka_leader(mixed: Mixed) -> None:
+    ours = mixed.ours
+    ours.create("transactions", replica_assignment=[[KAFKA_ID, 1, 2]] * 3)
+    producer = Producer({"bootstrap.servers": mixed.bootstrap})
+
+    def isr() -> set[int]:
+        return set(ours.metadata().topics["transactions"].partitions[2].isrs)
+
+    for is_behind in (True, False):  # the second time, its log is merely empty
+        ours[2].stop()
+        wait_for("a smaller ISR", lambda: 2 not in isr())
+        if is_behind:
+            producer.produce("transactions", b"deleted", partition=2)
+            assert producer.flush(30) == 0
+            assert delete_records(ours, 2, 1) == 1
+        ours[2].start()
+        wait_for("a full ISR", lambda: 2 in isr())

@@ -1,5 +1,7 @@
 """A replica whose records have all expired cannot compare its log with the leader's."""
 
+import operator
+
 import pytest
 
 from kavka.protocol.errors import ErrorCode
@@ -55,6 +57,20 @@ def test_it_keeps_its_end_offset_while_it_is_in_the_isr():
     assert cluster.log(3).log_start_offset == OLD_RECORDS
 
 
+def test_it_keeps_its_end_offset_once_it_has_rejoined_the_isr():
+    cluster = Cluster(log_retention_ms="-1")
+    kill(cluster, 3)
+    produce(cluster, OLD_RECORDS)
+    start(cluster, 3)
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    empty(cluster, 3)
+    node = cluster.nodes[3]
+    # It compares its log again in the same leader epoch, as after a rejected append.
+    node.process.loop.call_soon(node.process.broker.replicas._fetchers.follow, node.partition(TP))
+    pass_time(cluster, 3)
+    assert cluster.log(3).log_start_offset == OLD_RECORDS
+
+
 def test_it_is_not_reset_if_the_leader_has_deleted_the_same_records(caplog):
     cluster = Cluster(log_retention_ms="-1")
     produce(cluster, OLD_RECORDS)
@@ -80,8 +96,10 @@ def lose_first_segment(cluster, number):
     assert (cluster.log(number).deleted_before, cluster.log(number).log_start_offset) == (0, second)
 
 
-@pytest.mark.parametrize(("size", "is_behind"), [(1, True), (1500, False)])
-def test_it_does_not_take_the_leaders_lost_segment_for_a_deletion(size, is_behind):
+@pytest.mark.parametrize(
+    ("size", "side"), [(1, operator.gt), (700, operator.eq), (1500, operator.lt)]
+)
+def test_it_does_not_take_the_leaders_lost_segment_for_a_deletion(size, side):
     cluster = Cluster(min_insync_replicas="1", log_retention_ms="-1")
     for _ in range(OLD_RECORDS):
         assert cluster.produce(bytes(size)) is ErrorCode.NONE
@@ -91,7 +109,7 @@ def test_it_does_not_take_the_leaders_lost_segment_for_a_deletion(size, is_behin
         assert cluster.produce(bytes(1000)) is ErrorCode.NONE
     lose_first_segment(cluster, 1)
     first = cluster.log(1).log_start_offset
-    assert (first > OLD_RECORDS) is is_behind
+    assert side(first, OLD_RECORDS)
 
     start(cluster, 3)
     cluster.wait(lambda: cluster.isr() == {1, 3})
