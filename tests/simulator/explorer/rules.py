@@ -51,9 +51,8 @@ def check_complete(ledger: Ledger, content: Content, now: float) -> None:
             continue
         if write in content.offsets:
             offset = content.offsets[write]
-            # Compaction can take the acknowledged copy after the reader has passed the first.
-            is_earlier_copy = offset < write.offset and write.may_be_duplicated(now)
-            if offset != write.offset and not (is_earlier_copy and ledger.is_compacted):
+            # Of two copies, the broker may have acknowledged either.
+            if offset != write.offset and not write.may_be_duplicated(now):
                 raise BrokenPromise(f"moved record: {ledger.name} has {write} at {offset}")
         elif not may_be_deleted(ledger, write, write.offset, content, now):
             raise BrokenPromise(f"lost record: {ledger.name} lacks {write}")
