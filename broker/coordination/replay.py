@@ -18,6 +18,7 @@ from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
     CONTROL_MASK,
+    SYNC_MASK,
     TRANSACTIONAL_MASK,
     BatchHeader,
     crc_ok,
@@ -48,6 +49,7 @@ class StateReplay(ABC):
         self.unknown_records = 0  # count of unreadable records and unknown record types
         self._latest: _Latest = {}
         self._open: dict[int, _Latest] = {}  # transactions without a marker, by producer id
+        self.synced_transactions: dict[int, int] = {}  # the offset of their last synced batch
         self._decoding: Iterator[tuple[bytes, _Record]] = iter(())
         self._left = 0  # records in _decoding
 
@@ -104,6 +106,8 @@ class StateReplay(ABC):
         latest = self._latest
         if header.attributes & TRANSACTIONAL_MASK:
             latest = self._open.setdefault(header.producer_id, {})
+            if header.attributes & SYNC_MASK:
+                self.synced_transactions[header.producer_id] = header.base_offset
         base_offset = header.base_offset
         size = len(data)
         end = 0
@@ -175,6 +179,7 @@ class StateReplay(ABC):
         marker = read_end_txn_marker(data, position, header)
         if marker is not None:
             pending = self._open.pop(header.producer_id)
+            self.synced_transactions.pop(header.producer_id, None)
             if marker.type is ControlType.COMMIT:
                 for key, (offset, value, headers) in pending.items():
                     self._set(key, offset, value, headers)

@@ -266,6 +266,7 @@ class GroupCoordinator:
             self.registry.watch(group)
             if isinstance(group, ClassicGroup) and loaded.image and loaded.image.lacks_leader:
                 self.run(group, group.rebalance(now, "protocol switched to classic", None))
+        owned.synced_transactions = replay.synced_transactions
         if replay.share_groups:
             self.shares.restore(owned, replay.share_groups)
         replay.deletion_markers.add_to(owned.deletions, self._topics.is_deleted)

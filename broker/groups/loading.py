@@ -135,7 +135,7 @@ class GroupPartition(OwnedPartition):
         "share_groups",
         "share_partitions",
         "strays",
-        "unsynced_producers",
+        "synced_transactions",
     )
 
     def __init__(self, index: int, leader_epoch: int) -> None:
@@ -150,8 +150,8 @@ class GroupPartition(OwnedPartition):
         Each maps to this log's end offset at the deletion. Later commits are for a new topic.
         """
         self._in_transactions: dict[int, set[str]] = {}  # producer id → groups
-        self.unsynced_producers: set[int] = set()
-        """The producers whose open transaction is known to have written no offset with a sync."""
+        self.synced_transactions: dict[int, int] = {}
+        """For each producer, the offset of its open transaction's last batch with the sync flag."""
 
     def hidden_share_partitions(self) -> int:
         """Count the partitions of the share groups that another group with the same id hides."""
@@ -162,14 +162,8 @@ class GroupPartition(OwnedPartition):
         """Return the partitions for which the group still has the offset of a deleted topic."""
         return group.offsets.written_before(self.deletions) if self.deletions else set()
 
-    def note_transaction(
-        self, producer_id: int, group_id: str, *, may_be_synced: bool = True
-    ) -> None:
+    def note_transaction(self, producer_id: int, group_id: str) -> None:
         """Record that a producer's open transaction contains offsets of this group."""
-        if may_be_synced:
-            self.unsynced_producers.discard(producer_id)
-        elif producer_id not in self._in_transactions:
-            self.unsynced_producers.add(producer_id)
         self._in_transactions.setdefault(producer_id, set()).add(group_id)
 
     def end_transaction(self, producer_id: int, committed: bool, marker_offset: int) -> None:
@@ -186,5 +180,5 @@ class GroupPartition(OwnedPartition):
                     still_open.add(group_id)
         if still_open:
             self._in_transactions[producer_id] = still_open
-        else:
-            self.unsynced_producers.discard(producer_id)
+        if self.synced_transactions.get(producer_id, marker_offset) < marker_offset:
+            del self.synced_transactions[producer_id]

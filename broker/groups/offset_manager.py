@@ -227,7 +227,9 @@ class OffsetManager:
                     group.offsets.put_transactional(
                         producer.producer_id, partition, value, position
                     )
-                owned.note_transaction(producer.producer_id, group.group_id, may_be_synced=sync)
+                owned.note_transaction(producer.producer_id, group.group_id)
+                if sync:
+                    owned.synced_transactions[producer.producer_id] = first
 
         def respond(code: ErrorCode) -> None:
             error = commit_error(code)
@@ -325,7 +327,9 @@ class OffsetManager:
         The pending offsets cannot tell, because their topic may have changed or gone since.
         """
         owned = self._registry.partition(partition)
-        return owned is None or producer_id not in owned.unsynced_producers
+        if owned is None or owned.loading or owned.failed:
+            return True
+        return producer_id in owned.synced_transactions
 
     def end_transaction(
         self, partition: int, producer_id: int, committed: bool, marker_offset: int = LOG_END
