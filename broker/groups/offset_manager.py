@@ -273,11 +273,19 @@ class OffsetManager:
     ) -> None:
         """Correct a loaded offset. The new value is served even if it cannot be stored."""
         group.offsets.replace(partition, value, None if producer is None else producer.producer_id)
+        index = self._registry.partition_of(group.group_id)
+        owned = self._registry.partition(index)
+
+        def apply(first: int) -> None:
+            if owned is not None and producer is not None:
+                owned.synced_transactions[producer.producer_id] = first
+
         self._journal.write(
-            self._registry.partition_of(group.group_id),
+            index,
             [self._record(group, partition, value)],
             done,
             subject=group.group_id,
+            apply=apply,
             producer=producer,
             sync=True,
         )

@@ -224,6 +224,19 @@ def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
     assert site.run(application.committed("input")) == (1 if commit else 0)
 
 
+def test_the_marker_of_a_lowered_offset_survives_the_next_power_loss():
+    site, _ = with_unsynced_tail()
+    producer = TransactionalProducer(site, 1)
+    site.run(producer.initialize())
+    site.run(producer.send_offset("input", 4))
+    restart(site, "coordinators")
+    site.sleep(1)
+    assert GROUP_METADATA_TOPIC in synced_topics(site, producer.end(commit=True))
+    restart(site, "transactions")
+    log = site.nodes[1].log(TopicPartition(GROUP_METADATA_TOPIC, 0))
+    site.wait(lambda: log.last_stable_offset == log.log_end_offset)
+
+
 def test_a_kill_lowers_no_offset_even_after_an_earlier_power_loss():
     site, application = with_unsynced_tail()
     restart(site, "coordinators")
