@@ -34,7 +34,7 @@ class WarmUp(NamedTuple):
     def __str__(self) -> str:
         last = ", ".join(f"{cost:.4g}" for cost in self.costs[-2 * WINDOW :])
         return (
-            f"{'level' if self.is_level else '**not level**'} after {self.seconds:.0f} s; "
+            f"{'warm' if self.is_level else '**not fully warm**'} after {self.seconds:.0f} s; "
             f"first {self.costs[0]:.4g}, last {last}; JIT {self.compiling:.0%}"
         )
 

@@ -87,11 +87,6 @@ class TransactionIndex:
             completed.last_stable_offset,
         )
 
-    @property
-    def is_empty(self) -> bool:
-        """Whether the segment has no aborted transactions."""
-        return not self._load()
-
     def reaches(self, offset: int) -> bool:
         """Return whether an abort marker is at or past ``offset``.
 

@@ -1,4 +1,4 @@
-"""What a replica keeps when its log disagrees with its leader or with ZooKeeper."""
+"""The records that a replica keeps when its log disagrees with its leader or with ZooKeeper."""
 
 import pytest
 

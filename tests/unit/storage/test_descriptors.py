@@ -252,7 +252,7 @@ def test_an_abort_marker_needs_no_descriptor(home, rolls):
         log.roll()
     home.fs.denied = {"open"}
     end_transaction(log, 7, commit=False)
-    assert not log.segments.last.txn_index.is_empty
+    assert log.segments.last.txn_index.reaches(0)
 
 
 @pytest.mark.parametrize("call", ["open", "sync_dir after a swap"])

@@ -530,7 +530,7 @@ async def test_the_indexes_of_a_missing_segment_go_with_its_offsets(cell, cause)
         while cell.log.log_end_offset <= base:
             cell.log.roll()  # the last of these segments would adopt the indexes
             put(cell.log, (b"key", b"value"))
-        assert cell.log.segments.last.txn_index.is_empty
+        assert not cell.log.segments.last.txn_index.reaches(0)
     await cell.manager.stop()
     assert check_directory(cell.fs, cell.paths[0], print).problems == 0
     await cell.start()
