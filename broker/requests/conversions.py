@@ -7,6 +7,7 @@ event loop, within one budget per iteration, and the other jobs of a request sha
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
+from time import sleep
 from typing import Final, TypeVar, TypeVarTuple
 
 from kavka.config.limits import CONCURRENT_CONVERSIONS_MAX
@@ -17,6 +18,11 @@ Arguments = TypeVarTuple("Arguments")
 
 INLINE_BYTES_MAX: Final = 192 * 1024  # per iteration of the event loop; about 2 ms
 TRIP_SECONDS: Final = 0.02  # after which other requests get the thread
+
+# Codecs release the GIL too briefly for the event loop to take it, and each release restarts the
+# interpreter's switch interval. A thread with many jobs therefore sleeps between them.
+_SLICE_SECONDS: Final = 0.0005
+_SLEEP_SECONDS: Final = 0.00001
 
 
 class Conversions:
@@ -70,11 +76,15 @@ async def share_trips(
     results: list[T] = []
 
     def trip() -> None:
-        end = now() + TRIP_SECONDS
-        while waiting:
+        began = slice_began = now()
+        while True:
             results.append(waiting.popleft()())
-            if now() >= end:
-                break
+            ended = now()
+            if not waiting or ended - began >= TRIP_SECONDS:
+                return
+            if ended - slice_began >= _SLICE_SECONDS:
+                sleep(_SLEEP_SECONDS)
+                slice_began = now()
 
     while waiting:
         await run(trip)

@@ -380,3 +380,15 @@ def test_long_jobs_give_up_the_thread_between_them():
 
     assert asyncio.run(share_trips(run, [int, str], count().__next__)) == [0, ""]
     assert len(made) == 2
+
+
+def test_a_shared_trip_lets_the_event_loop_run_between_its_jobs(monkeypatch):
+    events = []
+    monkeypatch.setattr(conversions, "sleep", lambda _: events.append("sleep"))
+
+    async def run(trip):
+        trip()
+
+    jobs = [lambda: events.append("job")] * 4
+    asyncio.run(share_trips(run, jobs, lambda: events.count("job") * 0.0003))
+    assert events == ["job", "job", "sleep", "job", "job"]
