@@ -4,7 +4,7 @@ They were chosen before the explorer was written. Do not swap one that it misses
 """
 
 LOSSES = {
-    # after 0.10.0
+    # 0.11.0
     "unsynced-outcome": "A power loss changed the outcome of a synced topic's transaction.",
     "unsynced-rewind": "A power loss took a group's first position, or undid a rewind.",
     "offset-beyond-end": "After a standalone broker's power loss, restarted consumers skipped.",
