@@ -43,5 +43,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11" # the oldest allowed dependencies have no wheels for later ones
+      - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces, mounts or Podman would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}

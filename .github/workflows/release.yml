@@ -28,6 +28,11 @@ jobs:
           python-version: "3.11"
       - name: Check that the tag names the version
         run: diff <(echo "${GITHUB_REF_NAME#v}") <(python -c 'import kavka; print(kavka.__version__)')
+      - name: Make the README's pictures and links absolute, for PyPI's page
+        run: |
+          base="$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
+          sed -Ei "s,(!\[[^]]*\]\()([^):]+\)),\1$base/raw/$GITHUB_REF_NAME/\2,g" README.md
+          sed -Ei "s,(\]\()([^):#][^):]*\)),\1$base/blob/$GITHUB_REF_NAME/\2,g" README.md
       - run: python -m pip install build
       - run: python -m build
       - run: bash .github/check-package dist/*.whl
@@ -88,6 +93,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces or mounts would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}
 

@@ -55,4 +55,6 @@ jobs:
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
-      - run: bash .ci/run
+      - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
+      # Without root, the tests that need namespaces or mounts would be skipped.
+      - run: sudo env "PATH=$PATH" bash .ci/run
