@@ -28,6 +28,7 @@ EXCEPTIONS = {
     "broker/logging/watchdog.py": "measures the process in real time",
     "broker/cluster/stall_marker.py": "signals to systemd, and only with a real ZooKeeper",
     "broker/console_host/": "starts and talks to the management process",
+    "broker/requests/conversions.py": "sleeps to release the GIL, if the World's clock has moved",
     "broker/statistics/counters.py": "measures the process in real time",
     "broker/statistics/machine.py": "reports host metrics",
     "broker/security/": "needs real randomness for secrets, and reads certificate files",
