@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 
 import psutil
 import pytest
@@ -15,6 +16,7 @@ from tests.instances.conftest import free_ports
 
 
 def cannot_watch(pid):
+    os.kill(pid, 0)  # like the real call, raise ProcessLookupError if the process has gone
     raise OSError(errno.EMFILE, "injected")
 
 
