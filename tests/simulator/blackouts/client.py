@@ -253,6 +253,7 @@ class ShareConsumer(Client):
     """A member of a share group, with a new share session for each poll."""
 
     wait_ms = 1000
+    heartbeat_interval = 5.0
 
     def __init__(self, site: Site, topic: str, topic_id: bytes, member_id: str) -> None:
         super().__init__(site)
@@ -271,6 +272,7 @@ class ShareConsumer(Client):
 
     async def poll(self, process: Any) -> None:
         """Fetch once, and acknowledge each record with the type that ``process`` returns."""
+        heartbeat_at = self.site.world.now + self.heartbeat_interval
         while True:
             with (
                 suppress(BrokerUnavailable, KafkaError),
@@ -278,6 +280,9 @@ class ShareConsumer(Client):
             ):
                 return await self._poll(link, process)
             await asyncio.sleep(self.pause)
+            if self.site.world.now >= heartbeat_at:  # which lets the group recover lost state
+                await self.join()
+                heartbeat_at = self.site.world.now + self.heartbeat_interval
 
     async def _poll(self, link: BrokerClient, process: Any) -> None:
         wanted = k78.FetchTopic(topic_id=self.topic_id, partitions=[k78.FetchPartition()])
