@@ -14,13 +14,19 @@ from bench.table import OURS, ratio_column
 
 HERE: Final = Path(__file__).parent
 PEER: Final = Kafka.name
-WIDTH: Final = 860
+WIDTH: Final = 900
 MARGIN: Final = 20
-BARS_LEFT: Final = 395
+BARS_LEFT: Final = 435
 BARS_WIDTH: Final = 250
 ROW_HEIGHT: Final = 26
 BAR_HEIGHT: Final = 16
 TITLE: Final = "Kavka relative to a warm Apache Kafka 4.4"
+FOOTNOTES: Final = (
+    "Kafka parses every record. Kavka does so only with full validation, and on compacted topics.",
+    "Flat out, the clients compete with the broker for two cores. "
+    "A lead of less than 1.5× can reverse in another run.",
+)
+FOOTNOTE_HEIGHT: Final = 18
 
 # The chart has its own background, because a page's theme may differ from the system's.
 STYLE: Final = """
@@ -86,7 +92,10 @@ def draw(shown: Sequence[Panel]) -> str:
     for panel in shown:
         elements += _draw_panel(panel, top)
         top += (len(panel.bars) + 1) * ROW_HEIGHT + 18
-    height = top - ROW_HEIGHT
+    for footnote in FOOTNOTES:
+        elements.append(_text(MARGIN, top, footnote, "detail"))
+        top += FOOTNOTE_HEIGHT
+    height = top
     lines = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" '
         f'viewBox="0 0 {WIDTH} {height}" role="img">',
