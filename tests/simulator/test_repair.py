@@ -202,6 +202,29 @@ def test_a_rebuild_takes_each_record_from_a_peer_that_has_it(monkeypatch, fault,
     assert [each.encode() for each in read_values(cluster.log(2)).values()] == VALUES
 
 
+def test_a_rebuild_without_the_deleted_records_does_not_hide_the_next_missing_segment():
+    cluster = filled()
+    leader, follower = cluster.nodes[1].process, cluster.nodes[2]
+    partition = leader.broker.replicas.partitions_of(TP.topic)[TP.partition]
+    leader.loop.call_soon(partition.delete_records_before, 10)
+    pass_time(cluster, 1)
+    without_middle_segment(cluster, 2)
+    start(cluster, 2)
+    cluster.wait(lambda: not cluster.log(2).is_damaged and cluster.isr() == {1, 2, 3})
+    for value in (b"lost", b"last"):
+        follower.process.loop.call_soon(cluster.log(2).roll)
+        assert cluster.produce(value) is ErrorCode.NONE
+    pass_time(cluster, 6)
+
+    kill(cluster, 2)
+    for name in follower.fs.listdir("/data/t-0"):
+        if name.startswith(f"{len(VALUES):020}"):
+            follower.fs.unlink(f"/data/t-0/{name}")
+    start(cluster, 2)
+    pass_time(cluster, 6)
+    assert read_values(cluster.log(2)).get(len(VALUES)) == "lost"
+
+
 def test_a_rebuild_does_not_copy_damage_that_was_unknown_at_its_start():
     cluster = filled()
     for number, node in cluster.nodes.items():

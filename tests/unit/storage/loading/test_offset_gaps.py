@@ -45,6 +45,25 @@ def test_a_truncation_into_a_gap_is_no_loss(directory, log):
     assert directory.files(".gap") == [f"{3:020}.gap"]
 
 
+@pytest.mark.parametrize(
+    ("epochs", "is_loss"),
+    [(b"0\n1\n0 2\n", True), (b"0\n1\n0 0\n", False), (b"corrupt", False)],
+    ids=["deleted", "compacted", "unknown"],
+)
+def test_deleted_records_before_the_first_batch_are_no_trace_of_compaction(
+    directory, epochs, is_loss
+):
+    log = directory.open()
+    for offset in (2, 5):
+        log.append_as_follower(batch(str(offset), base_offset=offset)[1])
+    assert [each.base_offset for each in log.segments] == [0, 5]
+    log.close()
+    for name in directory.files(".gap"):
+        directory.fs.unlink(directory.path(name))
+    directory.fs.atomic_write(directory.path("leader-epoch-checkpoint"), epochs)
+    assert directory.open(recovery_point=log.log_end_offset).is_damaged == is_loss
+
+
 @pytest.mark.parametrize("has_other_gaps", [True, False])
 def test_a_flushed_gap_needs_a_marker_or_other_gaps(directory, log, has_other_gaps):
     last = build_batch([Record(7, 0, None, b"7")], base_offset=7, last_offset=7 + has_other_gaps)
