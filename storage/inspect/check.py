@@ -124,10 +124,11 @@ class _DirectoryCheck:
                 cleaned_to=cleaned.get(partition, 0),
                 is_clean=self._clean,
                 lost_writes=lost_writes,
+                log_start_offset=starts.get(partition, 0),
             )
             log = StoredLog(self._fs, os.path.join(self._path, name), self._keys, evidence)
             ends[partition] = PartitionCheck(
-                log, self.report, starts.get(partition, 0), deep=self._deep
+                log, self.report, evidence.log_start_offset, deep=self._deep
             ).run()
         self._compare(checkpoints.RECOVERY_POINTS, recovery_points, ends, is_loss=True)
         self._compare(checkpoints.LOG_START_OFFSETS, starts, ends)

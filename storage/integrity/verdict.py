@@ -37,6 +37,7 @@ class Evidence(NamedTuple):
     is_compacted: bool = False  # by the topic's settings, which only the broker has
     syncs_writes: bool = False  # likewise
     was_compacted: bool = False  # at some time, as the log's compaction bounds show
+    log_start_offset: int = 0  # from its checkpoint
 
     @property
     def known_end(self) -> int:

@@ -142,6 +142,7 @@ class _Load:
         self._clock = clock
         self._is_clean = evidence.is_clean
         self._swaps = files.clear_leftovers()
+        evidence = evidence._replace(log_start_offset=checkpointed_start)
         self._witnesses = Witnesses(files.fs, files.directory, files.names, evidence)
         epochs, self._has_corrupt_epochs = load_epochs(files, partition)
         self._checkpointed_start = checkpointed_start

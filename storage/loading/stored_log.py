@@ -1,8 +1,10 @@
 """A log as loading and scrubbing would find it, for the commands that inspect a stopped broker."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import NamedTuple
 
+from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint, read_epochs
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.batch_scan import BatchPosition
@@ -51,10 +53,11 @@ class StoredLog:
 
     def lost_head(self, log_start_offset: int) -> range:
         """Return the offsets that are missing before the first segment."""
-        epochs_start = self.witnesses.epochs_start()
-        if epochs_start is None:
-            return range(0)
-        return unexplained_head(self.witnesses, self.segments, max(epochs_start, log_start_offset))
+        with suppress(CorruptCheckpoint):
+            for first in read_epochs(self.fs, f"{self.directory}/{LEADER_EPOCHS}")[:1]:
+                start = max(first.start_offset, log_start_offset)
+                return unexplained_head(self.witnesses, self.segments, start)
+        return range(0)
 
     def survey(self, segment: Segment) -> Iterator[BatchPosition | Judged]:
         """Yield a segment's intact batches and the ranges between them, and lastly its end."""

@@ -6,7 +6,6 @@ from itertools import islice
 from typing import Final
 
 from kavka.protocol.errors import KafkaError
-from kavka.storage.checkpoints import LEADER_EPOCHS, CorruptCheckpoint, read_epochs
 from kavka.storage.fs import FileSystem
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Case, Evidence, Place, Suspect, find_case
@@ -85,13 +84,6 @@ class Witnesses:
                 return int(self._fs.read_bytes(f"{self._directory}/{name}"))
         return None
 
-    def epochs_start(self) -> int | None:
-        """Return the offset of the first leader epoch, below which all records were deleted."""
-        with suppress(CorruptCheckpoint):
-            if epochs := read_epochs(self._fs, f"{self._directory}/{LEADER_EPOCHS}"):
-                return epochs[0].start_offset
-        return None
-
     def unreplayed_in(self, found: Damage) -> list[int]:
         """Return ``unreplayed_from`` of the known ranges in ``found``, which may have grown."""
         return [since for at, since in self.known.items() if since >= 0 and found.includes(at)]
@@ -160,10 +152,12 @@ class Witnesses:
         first = suspect.found.base_offset
         end = suspect.found.last_offset + 1
         has_trace = any(first <= each < end for each in (*self.orphans, *self.known))
+        start = self.evidence.log_start_offset
+        deleted_before = start if start < end else 0  # a wrong one must not hide all traces
         return suspect._replace(
             is_excused=self.marker(end, GAP_SUFFIX) == first,
             is_witnessed=was_longer or has_trace,
-            has_other_gaps=lambda since: _has_gaps(segments, since, segment, self.epochs_start()),
+            has_other_gaps=lambda since: _has_gaps(segments, since, segment, deleted_before),
             is_beyond_compaction=lambda: self._is_beyond_compaction(segments, segment, end),
         )
 
@@ -229,25 +223,22 @@ def _last_offsets(segment: Segment, found: Damage) -> Iterator[int]:
         yield from (each.last_offset for each in segment.txn_index.entries())
 
 
-def _has_gaps(
-    segments: Segments, since: int, before_gap: Segment, deleted_before: int | None = None
-) -> bool:
+def _has_gaps(segments: Segments, since: int, before_gap: Segment, deleted_before: int = 0) -> bool:
     """Return whether the segments from the offset ``since`` show traces of compaction.
 
-    A rebuilt log lacks the batches below ``deleted_before`` in its first segment. That is no trace.
+    A gap below ``deleted_before`` is no trace, because a rebuild leaves out deleted records.
     """
     for segment in segments.reaching(since):
         is_near = segment in (before_gap, segments.after(before_gap))
         expected, was_open = segment.base_offset, segment.is_open
         with suppress(KafkaError):
             surveyed = segment.reader().survey(0, expected)
-            if segment is segments.first and deleted_before is not None:
-                expected = max(expected, deleted_before)
             for each in islice(surveyed, None if is_near else _BATCHES_SAMPLED):
                 if not isinstance(each, Damage) and (header := each.header):
                     # A placeholder is one control record that spans many offsets.
                     is_thinned = header.records_count <= header.last_offset_delta
-                    if each.base_offset > expected or (is_thinned and not header.is_control):
+                    follows_gap = each.base_offset > max(expected, deleted_before)
+                    if follows_gap or (is_thinned and not header.is_control):
                         return True
                 expected = each.last_offset + 1
         if not was_open:

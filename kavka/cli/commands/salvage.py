@@ -100,10 +100,14 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     for name in dict.fromkeys(names) or partitions:
         partition = partitions[name]
         try:
-            end, high_watermark = ends.get(partition, 0), committed.get(partition, 0)
-            evidence = Evidence(end, high_watermark, cleaned.get(partition, 0))
+            evidence = Evidence(
+                recovery_point=ends.get(partition, 0),
+                high_watermark=committed.get(partition, 0),
+                cleaned_to=cleaned.get(partition, 0),
+                log_start_offset=starts.get(partition, 0),
+            )
             log = DamagedLog(fs, os.path.join(directory, name), keys, evidence)
-            if head := log.lost_head(starts.get(partition, 0)):
+            if head := log.lost_head(evidence.log_start_offset):
                 click.echo(
                     f"{partition} lacks {_span(head)} before its first segment. If the topic is "
                     "compacted, start and stop the broker once, so that they can be salvaged."

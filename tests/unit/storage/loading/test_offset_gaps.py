@@ -45,23 +45,25 @@ def test_a_truncation_into_a_gap_is_no_loss(directory, log):
     assert directory.files(".gap") == [f"{3:020}.gap"]
 
 
+@pytest.mark.parametrize("first_segment", [(2,), (0, 2)], ids=["at its start", "inside"])
 @pytest.mark.parametrize(
-    ("epochs", "is_loss"),
-    [(b"0\n1\n0 2\n", True), (b"0\n1\n0 0\n", False), (b"corrupt", False)],
-    ids=["deleted", "compacted", "unknown"],
+    ("start", "is_loss"),
+    [(2, True), (0, False), (99, False)],
+    ids=["deleted", "compacted", "wrong"],
 )
-def test_deleted_records_before_the_first_batch_are_no_trace_of_compaction(
-    directory, epochs, is_loss
+def test_a_gap_of_deleted_records_is_no_trace_of_compaction(
+    tmp_path, first_segment, start, is_loss
 ):
+    directory = PartitionDir(str(tmp_path / "orders-0"))
     log = directory.open()
-    for offset in (2, 5):
-        log.append_as_follower(batch(str(offset), base_offset=offset)[1])
-    assert [each.base_offset for each in log.segments] == [0, 5]
+    for offset in first_segment:
+        log.append_as_follower(batch("old", base_offset=offset, leader_epoch=0)[1])
+    log.roll(log.clock.wall_ms(), 5)
+    log.append_as_follower(batch("new", base_offset=5, leader_epoch=0)[1])
     log.close()
-    for name in directory.files(".gap"):
-        directory.fs.unlink(directory.path(name))
-    directory.fs.atomic_write(directory.path("leader-epoch-checkpoint"), epochs)
-    assert directory.open(recovery_point=log.log_end_offset).is_damaged == is_loss
+    (marker,) = directory.files(".gap")
+    directory.fs.unlink(directory.path(marker))
+    assert directory.open(recovery_point=6, log_start_offset=start).is_damaged == is_loss
 
 
 @pytest.mark.parametrize("has_other_gaps", [True, False])
