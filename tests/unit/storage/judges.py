@@ -35,9 +35,10 @@ def by_salvage(fs, log_dir, **facts):
             return 0
 
     names = checkpoints.RECOVERY_POINTS, checkpoints.HIGH_WATERMARKS, checkpoints.CLEANER_OFFSETS
-    evidence = Evidence(*map(stored, names), **facts)
+    start = stored(checkpoints.LOG_START_OFFSETS)
+    evidence = Evidence(*map(stored, names), log_start_offset=start, **facts)
     log = DamagedLog(fs, os.path.join(log_dir, str(TP)), NO_KEYS, evidence)
-    head = log.lost_head(stored(checkpoints.LOG_START_OFFSETS))
+    head = log.lost_head(start)
     return Lost({*head, *(offset for each in log.find_losses() for offset in each.offsets)})
 
 

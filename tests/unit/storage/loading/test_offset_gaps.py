@@ -5,8 +5,10 @@ import os
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.storage.checkpoints import LOG_START_OFFSETS, RECOVERY_POINTS, write_offsets
 from kavka.storage.log.truncation import truncate, truncate_diverged
 from tests.support.logs import PartitionDir, append, batch, read_values
+from tests.unit.storage.judges import by_check, by_salvage
 
 
 @pytest.fixture
@@ -63,6 +65,10 @@ def test_a_gap_of_deleted_records_is_no_trace_of_compaction(
     log.close()
     (marker,) = directory.files(".gap")
     directory.fs.unlink(directory.path(marker))
+    write_offsets(directory.fs, str(tmp_path / LOG_START_OFFSETS), {log.topic_partition: start})
+    write_offsets(directory.fs, str(tmp_path / RECOVERY_POINTS), {log.topic_partition: 6})
+    for judge in (by_check, by_salvage):
+        assert judge(directory.fs, str(tmp_path)).offsets == ({3, 4} if is_loss else set())
     assert directory.open(recovery_point=6, log_start_offset=start).is_damaged == is_loss
 
 
