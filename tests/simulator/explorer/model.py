@@ -240,6 +240,8 @@ class Model:
             loses_records = topic == ledger.name and (loss is Loss.ANYTHING or not ledger.is_synced)
             if loses_records:
                 self._expose_records(ledger, exposure)
+            if ledger.may_have_stale_offset and self.site.is_standalone:
+                ledger.may_have_lowered_offsets = True  # it can lie beyond even a synced log's end
             if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
                 ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
