@@ -578,9 +578,9 @@ class LogManager:
         self.flusher.request(of, done.set)
         await done.wait()
 
-    async def checkpoint_rolled(self, of: Log) -> None:
-        """Flush a log's rolled segments, and wait until its recovery point is checkpointed."""
-        if of.unsynced.has_full_segments or of.recovery_point < of.segments.last.base_offset:
+    async def flush_and_checkpoint(self, of: Log) -> None:
+        """Flush a log, and wait until its recovery point is checkpointed."""
+        if of.unsynced.has_full_segments or of.recovery_point < of.log_end_offset:
             await self.flush(of)
         if of.offline is None:
             home, done = self._directory_of[of.topic_partition], asyncio.Event()

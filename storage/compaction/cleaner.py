@@ -88,8 +88,8 @@ class CleanerLogManager(RetentionLogManager, Protocol):
 
     def get(self, topic_partition: TopicPartition) -> Log | None: ...
 
-    async def checkpoint_rolled(self, of: Log) -> None:
-        """Flush a log's rolled segments, and wait until its recovery point is checkpointed."""
+    async def flush_and_checkpoint(self, of: Log) -> None:
+        """Flush a log, and wait until its recovery point is checkpointed."""
 
     def suspect(self, of: Log) -> None:
         """Verify a log soon, because an operation on it has met invalid data."""
@@ -241,11 +241,23 @@ class LogCleaner:
         chosen = cleanable.filthiest(candidates)
         if chosen is None or self._stopping:
             return None
-        # The worker needs complete files, and log recovery accepts only gaps that were flushed.
-        await self._logs.checkpoint_rolled(chosen[0])
+        dirtiest = chosen[0]
+        found = await self._flushed_range(dirtiest)
+        return (dirtiest, found) if found and found.is_due(_rules(dirtiest)) else None
+
+    async def _flushed_range(self, chosen: Log) -> DirtyRange | None:
+        """Flush a log, and return the dirty range whose cleaning no power loss can invalidate.
+
+        The worker needs complete files, and log recovery accepts only gaps that were flushed. A
+        transaction's marker must be flushed too, even in the active segment. Otherwise the
+        transaction could still abort after its records have replaced older ones.
+        """
+        stable_to, markers_end = chosen.last_stable_offset, chosen.high_watermark
+        await self._logs.flush_and_checkpoint(chosen)
+        if chosen.recovery_point < markers_end:  # the flush failed, or the log was truncated
+            return None
         # The log may have changed meanwhile, or another worker may have taken it.
-        again = self.dirty_range(chosen[0])
-        return (chosen[0], again) if again and again.is_due(_rules(chosen[0])) else None
+        return self.dirty_range(chosen, stable_to)
 
     def _roll_if_overdue(self, each: Log) -> None:
         """Roll an active segment that exceeds max.compaction.lag.ms, so that it can be cleaned.
@@ -283,15 +295,15 @@ class LogCleaner:
             and self._logs.get(topic_partition) is candidate
         )
 
-    def dirty_range(self, candidate: Log) -> DirtyRange | None:
-        """Return a log's dirty range, or None if the log is not eligible for cleaning."""
+    def dirty_range(self, candidate: Log, below: int = LONG_MAX) -> DirtyRange | None:
+        """Return a log's dirty range below an offset, or None if the log is not eligible."""
         if not self._is_eligible(candidate):
             return None
         topic_partition = candidate.topic_partition
         state = CleanerOffsets(
             self._logs.cleaned_to(topic_partition),
             candidate.log_start_offset,
-            candidate.last_stable_offset,
+            min(candidate.last_stable_offset, below),
             candidate.log_end_offset,
         )
         try:

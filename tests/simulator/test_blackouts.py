@@ -13,7 +13,8 @@ from tests.simulator.blackouts import client
 from tests.simulator.blackouts.applications import APPLICATIONS, Jobs, LostTail, Pipeline
 from tests.simulator.blackouts.cases import SHAPES, cases, prepared, run
 from tests.simulator.blackouts.client import SYNCED, TOPIC_RESOURCE, TransactionalProducer
-from tests.simulator.blackouts.site import Site
+from tests.simulator.blackouts.site import Site, files_of
+from tests.simulator.cleaning import cleaning_in_steps
 
 pytestmark = pytest.mark.simulator
 
@@ -171,6 +172,31 @@ def test_a_sync_needs_no_space_for_the_checkpoint_of_a_new_leader_epoch(brokers)
         node.free_disk()
     restart(site, "records")
     assert site.run(application.committed("input")) == 1
+
+
+@cleaning_in_steps()
+def test_compaction_does_not_rely_on_a_commit_marker_that_a_power_loss_can_take():
+    site = Site(1, 0, log_cleaner_enable="true", log_cleaner_backoff_ms="400")
+    producer, node = TransactionalProducer(site, 1), site.nodes[1]
+    site.run(producer.find_coordinators())
+    site.run(producer.create("prices", {"cleanup.policy": "compact"}))
+    site.run(producer.initialize())
+    site.run(producer.produce("prices", b"old"))
+    site.run(producer.send("prices", b"new"))
+    log = node.log(TopicPartition("prices", 0))
+    node.process.loop.call_soon(log.roll)
+    site.sleep(1)
+    site.write_back()
+    site.run(producer.end(commit=True))
+    site.wait(lambda: log.bounds.value.clean_to == 2)
+
+    for _, file in files_of(node.fs.root):
+        file.forget_unsynced()
+    node.kill(power=True)
+    site.power_on()
+    site.wait_until_ready()
+    site.run(producer.initialize())  # aborts the transaction, if it is open again
+    assert site.run(producer.read("prices")) == [b"new"]
 
 
 # -- offsets that outlive their records ---------------------------------------------------------

@@ -286,7 +286,7 @@ class Cell(logging.Handler):
         await self.start()
         await self.fill(20)
         self.log.increment_log_start_offset(START)
-        await self.manager.checkpoint_rolled(self.log)
+        await self.manager.flush_and_checkpoint(self.log)
         self.manager.checkpoint_cleaned(TP, START)
         if self.rng.random() < 0.3:
             self.compact()
