@@ -103,15 +103,31 @@ def truncate_diverged(log: Log, offset: int) -> None:
     """Remove the batches that the leader lacks, and end the log at the last remaining batch.
 
     If compaction has reached the removed batches, it has removed their keys' earlier records, which
-    the leader may still have. The log is then *overcompacted*, and must be replaced.
+    the leader may still have. The log is then *overcompacted*, and must be replaced. The same holds
+    if compaction has reached a transaction whose marker is removed, because its outcome can change.
     """
     end = end_of_batches(log, offset)
     # An unfinished pass has not raised ``clean_to``, and a copy of a log lacks ``uncleaned_from``.
     compacted_to = max(log.bounds.value.clean_to, log.files.uncleaned_from)
-    if log.may_be_compacted and log.log_start_offset < offset < compacted_to:
-        with log.health.during("store the compaction bounds of"):
-            log.bounds.note_overcompacted(offset)
+    if log.may_be_compacted and log.log_start_offset < min(offset, compacted_to):
+        removes_compacted_batches = offset < compacted_to
+        if removes_compacted_batches or _reopens_transaction(log, end, begun_before=compacted_to):
+            with log.health.during("store the compaction bounds of"):
+                log.bounds.note_overcompacted(offset)
     truncate(log, end)
+
+
+def _reopens_transaction(log: Log, end: int, begun_before: int) -> bool:
+    """Return whether a truncation to ``end`` reopens a transaction below ``begun_before``."""
+    producers = log.producers
+    if producers.prepared is None or producers.prepared.end_offset != end:
+        producers.prepared = None
+        for _ in prepare_truncation(log, end):  # the truncation reuses the result
+            pass
+    if (state_at_end := log.producers.prepared) is None:
+        return False
+    reopened = set(state_at_end.open_transactions()) - set(producers.open_transactions())
+    return any(first_offset < begun_before for first_offset, _ in reopened)
 
 
 def truncate(log: Log, offset: int) -> bool:

@@ -20,6 +20,7 @@ from tests.simulator.cluster import TP
 from tests.simulator.compacted_steps import (
     HOME,
     KEYS,
+    TRANSACTION,
     append,
     churn,
     compacted,
@@ -476,3 +477,27 @@ def test_all_replicas_end_with_the_same_values(seed):
     for number in cluster.nodes:
         assert values(cluster.log(number)) == expected, number
         assert not cluster.nodes[number].partition(TP).repair.failure
+
+
+@pytest.mark.parametrize("is_compacted", [True, False])
+def test_a_truncated_commit_marker_matters_only_if_compaction_relied_on_it(is_compacted):
+    cluster = compacted(unclean_leader_election_enable="true", log_segment_bytes="1048576")
+    follower = cluster.nodes[2]
+    follower.process.loop.call_soon(cluster.log(2).roll)
+    append(cluster, (b"price", SUPERSEDED), (b"padding", bytes(2500)))
+    append(cluster, (b"price", b"new"), base_sequence=0, **TRANSACTION)
+    if is_compacted:
+        follower.process.loop.call_soon(cluster.log(2).roll)
+    append(cluster, (b"paid", ACKNOWLEDGED))
+    kill(cluster, 3)
+    append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
+    pass_time(cluster, 3)
+    assert (SUPERSEDED not in stored(cluster, 2)) == is_compacted
+    first_file = follower.fs._find(cluster.log(2).segments.first.path)
+
+    configure(cluster, {"min.insync.replicas": "1"})
+    elect_third(cluster)
+    rejoin(cluster, 2)
+    assert_is_complete(cluster, 2)
+    was_replaced = follower.fs._find(cluster.log(2).segments.first.path) is not first_file
+    assert was_replaced == is_compacted
