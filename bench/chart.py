@@ -22,7 +22,7 @@ ROW_HEIGHT: Final = 26
 BAR_HEIGHT: Final = 16
 TITLE: Final = "Kavka relative to Apache Kafka 4.4"
 FOOTNOTES: Final = (
-    "Kafka parses every record. Kavka does so only with full validation, and on compacted topics.",
+    "Kafka parses every record. Here, Kavka does so only for full validation and compacted topics.",
     "Flat out, the clients compete with the broker for two cores. "
     "A lead of less than 1.5× can reverse in another run.",
     "In some rows, Kafka was saturated or not fully warmed up. bench/RESULTS.md names them.",

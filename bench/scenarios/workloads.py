@@ -74,7 +74,10 @@ ROWS: Final = {
         "Compacted, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_COMPACTED
     ),
     "synced-flat-out": Workload(
-        "Synchronous flush, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_SYNCED
+        "Synchronous flush, 48 partitions, 1 producer, flat out",
+        "java",
+        _SMALL,
+        topic_config=_SYNCED,
     ),
     # Kafka syncs in parallel only for different connections, so one producer is its worst case.
     "synced-producers": Workload(
