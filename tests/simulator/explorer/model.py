@@ -166,6 +166,12 @@ class Ledger:
         self.share_exposures = 0
         self.share_group_may_skip = False
 
+    def may_be_committed_beyond_end(self) -> bool:
+        """Return whether a stale commit, as for a deleted namesake, may exceed the log's end."""
+        end = max((each.offset + 1 for each in self.writes.values() if each.is_promised), default=0)
+        highest = max(self.position.current | self.position.unconfirmed)
+        return self.may_have_stale_offset and highest > end
+
 
 class Model:
     """The ledgers of all topics, and the effect of each failure on them."""
@@ -240,8 +246,8 @@ class Model:
             loses_records = topic == ledger.name and (loss is Loss.ANYTHING or not ledger.is_synced)
             if loses_records:
                 self._expose_records(ledger, exposure)
-            if ledger.may_have_stale_offset and self.site.is_standalone:
-                ledger.may_have_lowered_offsets = True  # it can lie beyond even a synced log's end
+            if self.site.is_standalone and ledger.may_be_committed_beyond_end():
+                ledger.position.lower()
             if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
                 ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
