@@ -120,12 +120,14 @@ def truncate_diverged(log: Log, offset: int) -> None:
 def _reopens_transaction(log: Log, end: int, begun_before: int) -> bool:
     """Return whether a truncation to ``end`` reopens a transaction below ``begun_before``."""
     producers = log.producers
-    if producers.prepared is None or producers.prepared.end_offset != end:
+    if producers.prepared is None or producers.prepared.end_offset > end:
         producers.prepared = None
         for _ in prepare_truncation(log, end):  # the truncation reuses the result
             pass
     if (state_at_end := log.producers.prepared) is None:
         return False
+    if state_at_end.end_offset < end:  # damage has stopped the replay, so assume the worst
+        return True
     reopened = set(state_at_end.open_transactions()) - set(producers.open_transactions())
     return any(first_offset < begun_before for first_offset, _ in reopened)
 

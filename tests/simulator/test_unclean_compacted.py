@@ -13,6 +13,7 @@ from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from kavka.storage.compaction.cleaning_pass import CleaningAborted, CleaningPass
+from kavka.storage.log import truncation
 from kavka.storage.log.compaction_bounds import StoredBounds
 from kavka.storage.log.truncation import truncate, truncate_diverged
 from tests.simulator.cleaning import cleaning_in_steps
@@ -479,8 +480,13 @@ def test_all_replicas_end_with_the_same_values(seed):
         assert not cluster.nodes[number].partition(TP).repair.failure
 
 
-@pytest.mark.parametrize("is_compacted", [True, False])
-def test_a_truncated_commit_marker_matters_only_if_compaction_relied_on_it(is_compacted):
+@pytest.mark.parametrize(("is_compacted", "replays"), [(True, True), (False, True), (True, False)])
+def test_a_truncated_commit_marker_matters_only_if_compaction_relied_on_it(
+    is_compacted, replays, monkeypatch
+):
+    if not replays:  # as if the snapshots were gone, and the first batch damaged
+        monkeypatch.setattr(truncation, "_snapshot_before", lambda *_: (0, []))
+        monkeypatch.setattr(truncation, "is_suspect", lambda *_: True)
     cluster = compacted(unclean_leader_election_enable="true", log_segment_bytes="1048576")
     follower = cluster.nodes[2]
     follower.process.loop.call_soon(cluster.log(2).roll)
