@@ -120,7 +120,8 @@ def truncate_diverged(log: Log, offset: int) -> None:
 def _reopens_transaction(log: Log, end: int, begun_before: int) -> bool:
     """Return whether a truncation to ``end`` reopens a transaction below ``begun_before``."""
     producers = log.producers
-    if producers.prepared is None or producers.prepared.end_offset > end:
+    # A state for another offset may be left from a truncation that was abandoned.
+    if producers.prepared is None or producers.prepared.end_offset != end:
         producers.prepared = None
         for _ in prepare_truncation(log, end):  # the truncation reuses the result
             pass
