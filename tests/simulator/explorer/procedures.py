@@ -23,6 +23,7 @@ from tests.simulator.explorer.schedule import Topic
 CHANGED_CONFIGS = ("max.message.bytes", "segment.index.bytes")
 CHANGED_VALUES = range(2 << 20, 3 << 20)  # which include no default
 _TIMEOUT_MS = 2500
+_WATCH_SECONDS = 10.0
 
 
 class Operator(Process):
@@ -127,7 +128,13 @@ class Operator(Process):
         return await self._attempt(_election(ledger.name, ElectionType.PREFERRED), 2)
 
     async def elect_unclean(self, ledger: Ledger, rng: Random) -> bool:
-        return await self.force_leader(ledger.name)
+        """Watch a topic for a while, and force an election if it has no leader."""
+        deadline = self.world.now + _WATCH_SECONDS
+        while self.world.now < deadline:
+            if self.site.leader(ledger.name) is None and await self.force_leader(ledger.name):
+                return True
+            await asyncio.sleep(self.client.pause)
+        return False
 
     async def force_leader(self, topic: str) -> bool:
         """Request an unclean election, also for an internal topic."""

@@ -198,7 +198,7 @@ ACTIONS = {
     "cancel-move": Action(Operator, Operator.cancel_move, 1, _CLUSTERS),
     "abandon-move": Action(Operator, Operator.abandon_move, 1, _CLUSTERS),
     "elect": Action(Operator, Operator.elect, 1, _CLUSTERS),
-    "elect-unclean": Action(Operator, Operator.elect_unclean, 1, _CLUSTERS),
+    "elect-unclean": Action(Operator, Operator.elect_unclean, 2, _CLUSTERS),
     "restore": Action(Run, Run.restore, 2),
     "kill": Action(Faults, Faults.kill, 5),
     "stop": Action(Faults, Faults.stop),

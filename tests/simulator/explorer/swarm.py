@@ -25,6 +25,7 @@ _THEMES = {
     "expiry": {*_COMPACTION, "brief-tombstones", "few-keys", Transactor, "idle-days", "kill"},
     "power": {Transactor, Consumer, "cut-power", "black-out", "crash-later"},
     "outages": {features.THREE_HOSTS, "unclean-elections", "take-turns", "strand"},
+    "elections": {*_COMPACTION, features.THREE_HOSTS, "take-turns", "elect-unclean"},
     "moves": {features.THREE_HOSTS, "move", "cancel-move", "abandon-move"},
     "topics": {Consumer, "recreate", "configure", "delete-records"},
     "disks": {"two-directories", "fail-disk", "replace-disk", "flip-bit", "remove-segment"},
