@@ -127,9 +127,7 @@ class _DirectoryCheck:
                 log_start_offset=starts.get(partition, 0),
             )
             log = StoredLog(self._fs, os.path.join(self._path, name), self._keys, evidence)
-            ends[partition] = PartitionCheck(
-                log, self.report, evidence.log_start_offset, deep=self._deep
-            ).run()
+            ends[partition] = PartitionCheck(log, self.report, deep=self._deep).run()
         self._compare(checkpoints.RECOVERY_POINTS, recovery_points, ends, is_loss=True)
         self._compare(checkpoints.LOG_START_OFFSETS, starts, ends)
         if not lost_writes:  # otherwise these checkpoints may be ahead of the synced log

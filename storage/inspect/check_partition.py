@@ -34,9 +34,7 @@ _NEVER: Final = 2**63
 class PartitionCheck:
     """The check of one partition."""
 
-    def __init__(
-        self, log: StoredLog, report: CheckReport, log_start_offset: int, *, deep: bool
-    ) -> None:
+    def __init__(self, log: StoredLog, report: CheckReport, *, deep: bool) -> None:
         self._log = log
         self._fs = log.fs
         self._name = os.path.basename(log.directory)
@@ -44,8 +42,9 @@ class PartitionCheck:
         self._deep = deep
         self._unflushed_from = _NEVER if log.evidence.is_clean else log.evidence.recovery_point
         """The offset from which log recovery rebuilds indexes, leader epochs and snapshots."""
-        self._log_start = self._expected = log_start_offset  # the latter follows the last batch
-        self._producers = ProducerTracker(log_start_offset)
+        self._log_start = log.evidence.log_start_offset
+        self._expected = self._log_start  # the offset that follows the last batch
+        self._producers = ProducerTracker(self._log_start)
         self._compacted = log.evidence.cleaned_to > 0  # or found to have offset gaps
         self._damaged = False  # suppresses follow-up findings after corruption
         self._epoch = -1
@@ -63,7 +62,7 @@ class PartitionCheck:
             )
             self._unflushed_from, self._compacted = 0, True
             log.witnesses.evidence = log.evidence._replace(cleaned_to=_NEVER)
-        elif head := log.lost_head(self._log_start):
+        elif head := log.lost_head():
             what = f"records {head[0]} to {head[-1]} are absent before the first segment"
             report.note(self._name, None, f"{what}, which is damage in a compacted topic", head)
         if log.segments:

@@ -90,7 +90,8 @@ def load_log(
     producers = ProducerStateManager(
         fs, directory, str(topic_partition), expiration_ms=producer_expiration_ms
     )
-    load = _Load(topic_partition, files, producers, clock, evidence, log_start_offset)
+    evidence = evidence._replace(log_start_offset=log_start_offset)
+    load = _Load(topic_partition, files, producers, clock, evidence)
     load.restore_head(config)
     savepoint = load.recover_segments()
     start_offset, end_offset = load.find_offsets()
@@ -136,16 +137,14 @@ class _Load:
         producers: ProducerStateManager,
         clock: Clock,
         evidence: Evidence,
-        checkpointed_start: int,
     ) -> None:
         self._files = files
         self._clock = clock
         self._is_clean = evidence.is_clean
         self._swaps = files.clear_leftovers()
-        evidence = evidence._replace(log_start_offset=checkpointed_start)
         self._witnesses = Witnesses(files.fs, files.directory, files.names, evidence)
         epochs, self._has_corrupt_epochs = load_epochs(files, partition)
-        self._checkpointed_start = checkpointed_start
+        self._checkpointed_start = evidence.log_start_offset
         self._confirmed_start = epochs.earliest.start_offset if epochs.earliest else MAX_OFFSET
         self.recovery = LogRecovery(partition, files, self._witnesses, producers, epochs, clock)
         self._newest_savepoint = self.recovery.savepoints.newest
@@ -243,9 +242,7 @@ class _Load:
         log.limit_deleted_before(max(confirmed, 0))
         try:
             cut_bytes = cut_tear(log, witnesses, is_only_copy=is_only_copy)
-            self._is_restarted |= apply_start_offset(
-                log, self._checkpointed_start, confirmed, witnesses.evidence
-            )
+            self._is_restarted |= apply_start_offset(log, confirmed, witnesses.evidence)
         except KafkaError as error:
             cause = error.__cause__
             raise (
@@ -269,7 +266,7 @@ class _Load:
 
     def settle_head(self, log: Log) -> None:
         """Accept a loss of the oldest segments that is no damage, and remove what is left of it."""
-        lost_head.settle_head(log, self._witnesses, self._checkpointed_start)
+        lost_head.settle_head(log, self._witnesses)
         self._files.remove_orphans(self.segments, 0)
 
     def finish(self, log: Log, *, flush: bool) -> None:

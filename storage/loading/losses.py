@@ -72,12 +72,13 @@ def _set_aside(log: Log, offset: int, committed_to: int = 0) -> int | None:
     return size
 
 
-def apply_start_offset(log: Log, checkpointed: int, confirmed: int, evidence: Evidence) -> bool:
+def apply_start_offset(log: Log, confirmed: int, evidence: Evidence) -> bool:
     """Apply the checkpointed start offset; return whether the log was emptied.
 
     ``confirmed`` is the start offset according to the leader epochs. The records between the two
     are hidden, but not deleted. Raises OSError and KafkaError.
     """
+    checkpointed = evidence.log_start_offset
     end = log.log_end_offset
     if checkpointed <= log.log_start_offset:
         return False

@@ -72,11 +72,11 @@ def add_stand_in(
     return Segments([files.segment(offset), *segments])
 
 
-def settle_head(log: Log, witnesses: Witnesses, checkpointed_start: int) -> None:
+def settle_head(log: Log, witnesses: Witnesses) -> None:
     """Accept the head that a loaded log still lacks, and write its notes. Raises OSError."""
     first = log.segments.first.base_offset
     bound = witnesses.marker(first, ABSENT_SUFFIX)
-    if bound is None and max(log.deleted_before, checkpointed_start) < first:
+    if bound is None and max(log.deleted_before, witnesses.evidence.log_start_offset) < first:
         _accept(log)
         may_have_expired = not (witnesses.evidence.is_clean and log.size)
         if witnesses.orphans or not may_have_expired:

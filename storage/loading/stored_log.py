@@ -51,11 +51,11 @@ class StoredLog:
         for segment in self.segments:
             self.witnesses.vouch_for_end(segment)
 
-    def lost_head(self, log_start_offset: int) -> range:
+    def lost_head(self) -> range:
         """Return the offsets that are missing before the first segment."""
         with suppress(CorruptCheckpoint):
             for first in read_epochs(self.fs, f"{self.directory}/{LEADER_EPOCHS}")[:1]:
-                start = max(first.start_offset, log_start_offset)
+                start = max(first.start_offset, self.evidence.log_start_offset)
                 return unexplained_head(self.witnesses, self.segments, start)
         return range(0)
 

@@ -107,7 +107,7 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
                 log_start_offset=starts.get(partition, 0),
             )
             log = DamagedLog(fs, os.path.join(directory, name), keys, evidence)
-            if head := log.lost_head(evidence.log_start_offset):
+            if head := log.lost_head():
                 click.echo(
                     f"{partition} lacks {_span(head)} before its first segment. If the topic is "
                     "compacted, start and stop the broker once, so that they can be salvaged."

@@ -38,7 +38,7 @@ def by_salvage(fs, log_dir, **facts):
     start = stored(checkpoints.LOG_START_OFFSETS)
     evidence = Evidence(*map(stored, names), log_start_offset=start, **facts)
     log = DamagedLog(fs, os.path.join(log_dir, str(TP)), NO_KEYS, evidence)
-    head = log.lost_head(start)
+    head = log.lost_head()
     return Lost({*head, *(offset for each in log.find_losses() for offset in each.offsets)})
 
 
