@@ -128,9 +128,9 @@ class Operator(Process):
         return await self._attempt(_election(ledger.name, ElectionType.PREFERRED), 2)
 
     async def elect_unclean(self, ledger: Ledger, rng: Random) -> bool:
-        """Watch a topic for a while, and force an election if it has no leader."""
+        """Watch a topic until other work waits, and force an election if it has no leader."""
         deadline = self.world.now + _WATCH_SECONDS
-        while self.world.now < deadline:
+        while self.world.now < deadline and self.jobs == 1:
             if self.site.leader(ledger.name) is None and await self.force_leader(ledger.name):
                 return True
             await asyncio.sleep(self.client.pause)
