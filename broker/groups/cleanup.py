@@ -32,7 +32,7 @@ from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.model import GroupState
 from kavka.broker.groups.offset_manager import PartitionErrors
-from kavka.broker.groups.offsets.committed import NO_EXPIRY, CommittedOffset
+from kavka.broker.groups.offsets.committed import LOG_END, NO_EXPIRY, CommittedOffset
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
@@ -217,7 +217,9 @@ class GroupCleanup:
             try:
                 end_offset = self._journal.end_offset(owned.index)
             except KafkaError:
-                continue  # the log is offline or has another leader, so it is being unloaded
+                # The log takes no more writes, but a standalone broker still serves its offsets.
+                owned.deletions.update(dict.fromkeys(gone, LOG_END))
+                continue
             owned.deletions.update(dict.fromkeys(gone, end_offset))
             if not owned.loading:
                 self._queue_purge(owned)

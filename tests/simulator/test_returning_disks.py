@@ -6,7 +6,7 @@ import os
 import pytest
 
 from kavka.protocol.messages import k20_delete_topics as k20
-from kavka.protocol.topics import TopicPartition
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.storage.log.topic_id import PARTITION_METADATA, write_topic_id
 from tests.simulator.blackouts.client import SYNCED, Client
 from tests.simulator.blackouts.site import Site
@@ -16,11 +16,11 @@ pytestmark = pytest.mark.simulator
 TP = TopicPartition("t", 0)
 
 
-def fail_directory(node):
+def fail_directory(node, partition=TP):
     logs = node.process.broker.logs
     node.process.stop = node.process.loop.create_future  # postpones the operator's restart
     error = OSError(errno.EIO, os.strerror(errno.EIO))
-    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(TP), error)
+    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(partition), error)
 
 
 def delete_topic(site):
@@ -41,6 +41,29 @@ def test_a_deletion_in_an_offline_directory_survives_a_power_loss():
     site.power_on()
     site.wait_until_ready()
     assert site.run(client.read("t")) == [b"new"]
+
+
+def test_a_coordinator_with_an_offline_log_hides_the_offsets_of_a_deleted_topic():
+    site = Site(1, 0, log_dirs="/data,/more")
+    client, node = Client(site), site.nodes[1]
+    site.run(client.find_coordinators())
+    for topic in ("t", "other"):
+        site.run(client.create(topic, {}))
+        site.run(client.produce(topic, b"old"))
+        site.run(client.commit(topic, 1))
+    site.write_back()
+    fail_directory(node, TopicPartition(GROUP_METADATA_TOPIC, 0))
+    delete_topic(site)
+    site.run(client.create("t", {}))
+    site.run(client.produce("t", b"new"))
+    assert site.run(client.committed("t")) == -1
+    assert site.run(client.committed("other")) == 1
+
+    site.cut_power("coordinators")
+    site.power_on()
+    site.wait_until_ready()
+    assert site.run(client.committed("t")) == -1
+    assert site.run(client.committed("other")) == 1
 
 
 def test_a_disk_that_cannot_sync_is_not_asked_again_for_other_deletions(monkeypatch):
