@@ -14,6 +14,7 @@ from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
+from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import end_of_batches
 from kavka.storage.log.replay import (
@@ -119,6 +120,8 @@ def truncate_diverged(log: Log, offset: int) -> None:
 
 def _reopens_transaction(log: Log, end: int, begun_before: int) -> bool:
     """Return whether a truncation to ``end`` reopens a transaction below ``begun_before``."""
+    if _removes_abort(log, end, begun_before):  # a replay would not find its compacted records
+        return True
     producers = log.producers
     # A state for another offset may be left from a truncation that was abandoned.
     if producers.prepared is None or producers.prepared.end_offset != end:
@@ -131,6 +134,16 @@ def _reopens_transaction(log: Log, end: int, begun_before: int) -> bool:
         return True
     reopened = set(state_at_end.open_transactions()) - set(producers.open_transactions())
     return any(first_offset < begun_before for first_offset, _ in reopened)
+
+
+def _removes_abort(log: Log, end: int, begun_before: int) -> bool:
+    """Return whether a marker from ``end`` on aborts a transaction below ``begun_before``."""
+    indexes = [segment.txn_index for segment in log.segments.reaching(end)]
+    try:
+        with log.health.during("read"):
+            return any(index.collect(end, begun_before).aborted for index in indexes)
+    except CorruptIndex:
+        return True
 
 
 def truncate(log: Log, offset: int) -> bool:

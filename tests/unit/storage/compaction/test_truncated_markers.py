@@ -31,3 +31,26 @@ def test_the_replay_for_an_abandoned_truncation_does_not_decide(
     list(islice(prepare_truncation(log, earlier), abandoned_steps))
     truncate_diverged(log, marker if removes_marker else after_marker)
     assert log.is_overcompacted == removes_marker
+
+
+@pytest.mark.parametrize("removes_marker", [True, False])
+def test_an_abort_marker_matters_although_its_records_and_snapshots_are_gone(
+    tmp_path, removes_marker
+):
+    cleaning = Cleaning(PartitionDir(str(tmp_path / "orders-0"), cleanup_policy=("compact",)))
+    log = cleaning.log
+    put(log, (b"key", b"old"))
+    put(log, (b"key", b"aborted"), **PRODUCER)
+    put(log, (b"other", b"1"))
+    log.roll()
+    put(log, (b"other", b"2"))
+    marker = log.log_end_offset
+    end_transaction(log, PRODUCER["producer_id"], commit=False)
+    after_marker = put(log, (b"other", b"3")).first_offset
+    log.producers.remove_expired(2**60)
+    assert cleaning.clean()
+    for offset in log.producers.snapshots.offsets():  # as after further rolls
+        log.producers.snapshots.delete(offset)
+
+    truncate_diverged(log, marker if removes_marker else after_marker)
+    assert log.is_overcompacted == removes_marker
