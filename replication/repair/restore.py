@@ -25,6 +25,7 @@ from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
+from kavka.storage.directories.moves import append_to_copy
 from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
@@ -417,7 +418,7 @@ class Restore:
 
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))
-        return copy.append_as_follower(data).size
+        return append_to_copy(copy, self._log, data)
 
 
 def _is_size_known(damage: Damage) -> bool:

@@ -16,6 +16,7 @@ import asyncio
 import os
 import random
 from collections.abc import Awaitable, Callable, Iterator
+from itertools import islice
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
@@ -401,12 +402,26 @@ def _read(chunks: list[_Chunk]) -> list[bytearray]:
     return [bytearray(each.part.view()) for each in chunks]
 
 
+def append_to_copy(copy: Log, original: Log, data: memoryview) -> int:
+    """Append the complete batches to a copy of ``original``; return their size. Raises KafkaError.
+
+    Deleted records that the copy skips get a gap between two segments, which has a marker. A gap
+    inside a segment would look like compaction, and excuse a segment that vanishes later.
+    """
+    from kavka.protocol.records.replicated import iter_headers  # keeps startup fast
+
+    for _, first in islice(iter_headers(data, copy.log_end_offset), 1):
+        if copy.log_end_offset < first.base_offset <= original.log_start_offset:
+            copy.roll(base_offset=first.base_offset)
+    return copy.append_as_follower(data).size
+
+
 def _append(move: LogDirMove, chunks: list[_Chunk], contents: list[bytearray]) -> int:
     """Append the complete batches to the future log, and return their size. Raises KafkaError."""
     total = 0
     for (segment, part, end_offset), data in zip(chunks, contents, strict=True):
         try:
-            size = move.future.append_as_follower(memoryview(data)).size
+            size = append_to_copy(move.future, move.current, memoryview(data))
         except KafkaError as error:
             if error.code is ErrorCode.KAFKA_STORAGE_ERROR:
                 raise

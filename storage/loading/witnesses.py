@@ -152,12 +152,10 @@ class Witnesses:
         first = suspect.found.base_offset
         end = suspect.found.last_offset + 1
         has_trace = any(first <= each < end for each in (*self.orphans, *self.known))
-        start = self.evidence.log_start_offset
-        deleted_before = start if start < end else 0  # a wrong one must not hide all traces
         return suspect._replace(
             is_excused=self.marker(end, GAP_SUFFIX) == first,
             is_witnessed=was_longer or has_trace,
-            has_other_gaps=lambda since: _has_gaps(segments, since, segment, deleted_before),
+            has_other_gaps=lambda since: _has_gaps(segments, since, segment),
             is_beyond_compaction=lambda: self._is_beyond_compaction(segments, segment, end),
         )
 
@@ -223,11 +221,8 @@ def _last_offsets(segment: Segment, found: Damage) -> Iterator[int]:
         yield from (each.last_offset for each in segment.txn_index.entries())
 
 
-def _has_gaps(segments: Segments, since: int, before_gap: Segment, deleted_before: int = 0) -> bool:
-    """Return whether the segments from the offset ``since`` show traces of compaction.
-
-    A gap below ``deleted_before`` is no trace, because a rebuild leaves out deleted records.
-    """
+def _has_gaps(segments: Segments, since: int, before_gap: Segment) -> bool:
+    """Return whether the segments from the offset ``since`` show traces of compaction."""
     for segment in segments.reaching(since):
         is_near = segment in (before_gap, segments.after(before_gap))
         expected, was_open = segment.base_offset, segment.is_open
@@ -237,7 +232,7 @@ def _has_gaps(segments: Segments, since: int, before_gap: Segment, deleted_befor
                 if not isinstance(each, Damage) and (header := each.header):
                     # A placeholder is one control record that spans many offsets.
                     is_thinned = header.records_count <= header.last_offset_delta
-                    follows_gap = each.base_offset > max(expected, deleted_before)
+                    follows_gap = each.base_offset > expected
                     if follows_gap or (is_thinned and not header.is_control):
                         return True
                 expected = each.last_offset + 1

@@ -235,6 +235,36 @@ def test_empty_partitions_and_those_emptied_during_the_move_are_moved(tmp_path: 
     run(tmp_path, test)
 
 
+@pytest.mark.parametrize("copied", [0, 1], ids=["before the first chunk", "after it"])
+def test_a_deletion_that_overtakes_the_copy_does_not_hide_a_missing_segment(
+    tmp_path: Path, copied: int
+) -> None:
+    async def test(world: World) -> None:
+        log = world.log()
+        fill(log, 10)
+        log.roll()
+        fill(log, 10)
+
+        async def overtake(copy: Log) -> None:
+            if copied:
+                copy.append_as_follower(log.read(0, 1, 1).view())
+            log.increment_log_start_offset(10)
+            world.manager.remove_segments(delete_old_segments(log, 2_000))
+
+        await world.manager.mover.rebuild(log, overtake, lambda _: None)
+        new = world.now()
+        assert list(read_values(new)) == list(range(10, 20))
+        vanishing = new.roll()
+        fill(new, 1)
+        new.roll()
+        new.close()
+        for path in Path(new.directory).glob(f"{vanishing.base_offset:020}.*"):
+            path.unlink()
+        assert world.manager.load_copy(new, new.directory, 10).is_damaged
+
+    run(tmp_path, test)
+
+
 def test_a_move_to_the_current_directory_cancels_the_running_move(tmp_path: Path) -> None:
     async def test(world: World) -> None:
         log = world.log()

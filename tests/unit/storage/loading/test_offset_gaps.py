@@ -48,14 +48,9 @@ def test_a_truncation_into_a_gap_is_no_loss(directory, log):
 
 
 @pytest.mark.parametrize("first_segment", [(2,), (0, 2)], ids=["at its start", "inside"])
-@pytest.mark.parametrize(
-    ("start", "is_loss"),
-    [(2, True), (0, False), (99, False)],
-    ids=["deleted", "compacted", "wrong"],
-)
-def test_a_gap_of_deleted_records_is_no_trace_of_compaction(
-    tmp_path, first_segment, start, is_loss
-):
+@pytest.mark.parametrize("start", [0, 2])
+def test_a_trace_of_compaction_counts_below_the_start_offset_too(tmp_path, first_segment, start):
+    """Kafka's copy of a once compacted log has neither gap markers nor a cleaner checkpoint."""
     directory = PartitionDir(str(tmp_path / "orders-0"))
     log = directory.open()
     for offset in first_segment:
@@ -68,8 +63,8 @@ def test_a_gap_of_deleted_records_is_no_trace_of_compaction(
     write_offsets(directory.fs, str(tmp_path / LOG_START_OFFSETS), {log.topic_partition: start})
     write_offsets(directory.fs, str(tmp_path / RECOVERY_POINTS), {log.topic_partition: 6})
     for judge in (by_check, by_salvage):
-        assert judge(directory.fs, str(tmp_path)).offsets == ({3, 4} if is_loss else set())
-    assert directory.open(recovery_point=6, log_start_offset=start).is_damaged == is_loss
+        assert not judge(directory.fs, str(tmp_path)).offsets
+    assert not directory.open(recovery_point=6, log_start_offset=start).is_damaged
 
 
 @pytest.mark.parametrize("has_other_gaps", [True, False])
