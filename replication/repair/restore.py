@@ -20,12 +20,12 @@ from typing import Final
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import read_header
+from kavka.protocol.records.replicated import iter_headers
 from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
-from kavka.storage.directories.moves import append_to_copy
 from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
@@ -33,7 +33,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segment_reader import MISSING_END
 from kavka.storage.log.truncated_files import FileRange, ranges_from
-from kavka.storage.log.truncation import truncate_fully
+from kavka.storage.log.truncation import skip_deleted, truncate_fully
 from kavka.storage.log.verification import confirm, screen_slice
 from kavka.storage.manager import LogManager
 
@@ -310,6 +310,7 @@ class Restore:
             await self._copy_remote(copy, exact, max(offset, first), after)
             offset = max(offset, found.last_offset + 1)
         await self._copy_local(copy, offset, end)
+        skip_deleted(copy, min(end, log.log_start_offset))
         if not copy.segments.first.exists:
             copy.segments.first.create()  # its name keeps the log start offset
         copy.skip_to(end)
@@ -361,10 +362,11 @@ class Restore:
             leader_lost_head = offset > log.log_end_offset and not copy.size
             if batches and leader_lost_head:
                 truncate_fully(copy, min(offset, batches[0][0].base_offset))
+            data = memoryview(b"".join(data for _, data in batches))
+            self._skip_to_batches(copy, data)  # first, because it clears the leader epochs
             copy.leader_epochs.expect(peer.epochs, copy.log_end_offset)
             if not batches:
                 return
-            data = memoryview(b"".join(data for _, data in batches))
             if continuation(copy, data, peer.bounds, was_absent=False).hides_deletion:
                 raise NoIntactCopy(f"broker {peer.broker_id} removed tombstones during the copy")
             inherit_bounds(copy, data, peer.bounds)
@@ -416,9 +418,16 @@ class Restore:
             self._append(copy, memoryview(b"".join(data for _, data in batches)))
             offset = after
 
+    def _skip_to_batches(self, copy: Log, data: memoryview) -> None:
+        """Skip the deleted records before ``data``, whose first batch may hold the log's start."""
+        if found := next(iter_headers(data, copy.log_end_offset), None):
+            _, first = found
+            skip_deleted(copy, min(first.base_offset, self._log.log_start_offset))
+
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))
-        return append_to_copy(copy, self._log, data)
+        self._skip_to_batches(copy, data)
+        return copy.append_as_follower(data).size
 
 
 def _is_size_known(damage: Damage) -> bool:

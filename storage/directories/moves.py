@@ -16,7 +16,6 @@ import asyncio
 import os
 import random
 from collections.abc import Awaitable, Callable, Iterator
-from itertools import islice
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
@@ -37,7 +36,7 @@ from kavka.storage.loading.lost_head import inherit_head
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.truncation import truncate, truncate_fully
+from kavka.storage.log.truncation import skip_deleted, truncate, truncate_fully
 from kavka.storage.names import deletion_directory, future_directory
 
 log = get_logger("kavka.storage.directories.moves")
@@ -155,11 +154,14 @@ class LogDirMover:
 
     def _create_future(self, current: Log, path: str) -> Log:
         """Create an empty future log. Raises OSError, and then leaves no directory behind."""
+        remover = self._logs.remover
         try:
-            return self._logs.load_copy(current, path, current.segments.first.base_offset)
+            future = self._logs.load_copy(current, path, current.segments.first.base_offset)
         except OSError:
-            self._logs.remover.remove_directory(path, 0)
+            remover.remove_directory(path, 0)
             raise
+        future.on_truncated = lambda _, deletions: remover.remove_segments(deletions)
+        return future
 
     def _begin(self, current: Log, future: Log, target: LogDirectory) -> None:
         """Start a task that copies the current log into the future log.
@@ -288,6 +290,7 @@ class LogDirMover:
             if move.cut_to is not None:
                 truncate(future, move.cut_to)
                 move.cut_to = move.copied_to = None
+            skip_deleted(future, move.current.segments.first.base_offset)
             chunks = _next_chunks(move)
             is_small = sum(each.part.size for each in chunks) <= FINAL_COPY_BYTES
             if is_small and len(chunks) < CHUNK_SEGMENTS:
@@ -402,26 +405,12 @@ def _read(chunks: list[_Chunk]) -> list[bytearray]:
     return [bytearray(each.part.view()) for each in chunks]
 
 
-def append_to_copy(copy: Log, original: Log, data: memoryview) -> int:
-    """Append the complete batches to a copy of ``original``; return their size. Raises KafkaError.
-
-    Deleted records that the copy skips get a gap between two segments, which has a marker. A gap
-    inside a segment would look like compaction, and excuse a segment that vanishes later.
-    """
-    from kavka.protocol.records.replicated import iter_headers  # keeps startup fast
-
-    for _, first in islice(iter_headers(data, copy.log_end_offset), 1):
-        if copy.log_end_offset < first.base_offset <= original.log_start_offset:
-            copy.roll(base_offset=first.base_offset)
-    return copy.append_as_follower(data).size
-
-
 def _append(move: LogDirMove, chunks: list[_Chunk], contents: list[bytearray]) -> int:
     """Append the complete batches to the future log, and return their size. Raises KafkaError."""
     total = 0
     for (segment, part, end_offset), data in zip(chunks, contents, strict=True):
         try:
-            size = append_to_copy(move.future, move.current, memoryview(data))
+            size = move.future.append_as_follower(memoryview(data)).size
         except KafkaError as error:
             if error.code is ErrorCode.KAFKA_STORAGE_ERROR:
                 raise

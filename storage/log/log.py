@@ -456,7 +456,12 @@ class Log:
         now_ms = self.clock.wall_ms()
         key = files.key
         with self.health.during("read"):
-            self._create_files()
+            if not files.active.exists:
+                files.active.create()
+                self.unsynced.mark_new_entry()
+                write_topic_id(self.fs, self.directory, self.topic_id)
+                if self.config.compact:
+                    self.bounds.note_compacted()
             files.active.txn_index.preload()
             is_due = files.should_roll(size, timestamp, last, now_ms)
             is_wanted = not is_due and files.claim_optional_roll(
@@ -468,15 +473,6 @@ class Log:
             self._try_roll(now_ms, first)
         files.active.encrypt_with(key)
         return files.active
-
-    def _create_files(self) -> None:
-        """Create the first files of a log that has none yet. Raises OSError."""
-        if not self.files.active.exists:
-            self.files.active.create()
-            self.unsynced.mark_new_entry()
-            write_topic_id(self.fs, self.directory, self.topic_id)
-            if self.config.compact:
-                self.bounds.note_compacted()
 
     def _try_roll(self, now_ms: int, base_offset: int) -> None:
         """Roll, or after a transient error, leave the active segment ready for the append."""
@@ -511,7 +507,6 @@ class Log:
             # recovery would start past the truncated segment.
             self.flush()
         with self.health.during("roll a new segment of"):
-            self._create_files()
             self.files.mark_gap(self.log_end_offset, base_offset)
             self.files.roll(base_offset, self.clock.wall_ms() if now_ms is None else now_ms)
         try:

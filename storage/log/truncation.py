@@ -192,6 +192,7 @@ def truncate_fully(log: Log, offset: int) -> None:
     *Blocks.* Raises KAFKA_STORAGE_ERROR.
     """
     log.health.require_online()
+    had_files = log.segments.first.exists
     with log.health.during("truncate"):
         if log.swap is not None:
             log.swap.withdraw()
@@ -203,6 +204,18 @@ def truncate_fully(log: Log, offset: int) -> None:
         log.leader_epochs.clear()
         log.restart_at(offset)
         _notify_owner(log, deletions)
+    if not had_files:  # an append stores the id only if it creates the first segment
+        log.assign_topic_id(log.topic_id)
+
+
+def skip_deleted(copy: Log, start: int) -> None:
+    """Restart a copy of a log at ``start``, if it ends before. The records below are deleted.
+
+    A gap instead would keep a transaction open whose marker it skips. It would also look like
+    compaction, and so excuse a segment that vanishes later. Raises KAFKA_STORAGE_ERROR.
+    """
+    if copy.log_end_offset < start:
+        truncate_fully(copy, start)
 
 
 def _notify_owner(log: Log, deletions: list[SegmentDeletion]) -> None:

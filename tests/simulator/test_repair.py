@@ -7,6 +7,7 @@ from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
+from tests.simulator.compacted_steps import TRANSACTION, append
 from tests.simulator.steps import kill, pass_time, start, state
 from tests.support.logs import read_values
 from tests.support.scale import others_long
@@ -223,6 +224,41 @@ def test_a_rebuild_without_the_deleted_records_does_not_hide_the_next_missing_se
     start(cluster, 2)
     pass_time(cluster, 6)
     assert read_values(cluster.log(2)).get(len(VALUES)) == "lost"
+
+
+@pytest.mark.parametrize("deleted_to", [45, 75, 93], ids=["damage", "intact", "all"])
+def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_to):
+    cluster = Cluster(
+        log_retention_ms="-1", log_segment_bytes="1048576", replica_repair_bytes_per_second="65536"
+    )
+    cluster.age_ms = 0
+    append(cluster, (b"key", b"value"), base_sequence=0, **TRANSACTION)
+    for offset in range(1, 93):
+        if offset % 30 == 0:
+            for each, node in cluster.nodes.items():
+                node.process.loop.call_soon(cluster.log(each).roll)
+        if offset == 40:
+            append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
+        else:
+            append(cluster, (b"key", bytes(3000)))
+    pass_time(cluster, 6)
+    kill(cluster, 2)
+    node, leader = cluster.nodes[2], cluster.nodes[1]
+    node.fs.unlink(f"/data/t-0/{30:020}.log")
+    node.start()
+    cluster.wait(
+        lambda: node.is_ready and any(each.future.size for each in node.process.broker.logs.mover)
+    )
+    (move,) = node.process.broker.logs.mover
+    assert 0 < move.future.log_end_offset <= 40
+    leader.process.loop.call_soon(leader.partition(TP).delete_records_before, deleted_to)
+    node.process.loop.call_soon(cluster.log(2).increment_log_start_offset, deleted_to)
+    cluster.wait(lambda: cluster.log(2) is not move.current)
+    pass_time(cluster, 3)
+    log = cluster.log(2)
+    assert log.last_stable_offset == log.log_end_offset == 93
+    assert not log.producers.open_transactions()
+    assert list(read_values(log)) == list(range(deleted_to, 93))
 
 
 def test_a_rebuild_does_not_copy_damage_that_was_unknown_at_its_start():

@@ -4,7 +4,9 @@ from itertools import islice
 
 import pytest
 
+from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.truncation import prepare_truncation, truncate_diverged
+from kavka.storage.log.txn_index import TransactionIndex
 from tests.support.logs import PartitionDir
 from tests.unit.storage.cleaner_support import Cleaning, end_transaction, put
 
@@ -54,3 +56,26 @@ def test_an_abort_marker_matters_although_its_records_and_snapshots_are_gone(
 
     truncate_diverged(log, marker if removes_marker else after_marker)
     assert log.is_overcompacted == removes_marker
+
+
+@pytest.mark.parametrize("is_index_corrupt", [False, True])
+def test_an_abort_beyond_compaction_matters_only_if_its_index_cannot_be_read(
+    tmp_path, monkeypatch, is_index_corrupt
+):
+    def fail(*_):
+        raise CorruptIndex
+
+    cleaning = Cleaning(PartitionDir(str(tmp_path / "orders-0"), cleanup_policy=("compact",)))
+    log = cleaning.log
+    put(log, (b"key", b"old"))
+    put(log, (b"key", b"new"))
+    log.roll()
+    put(log, (b"key", b"aborted"), **PRODUCER)
+    marker = log.log_end_offset
+    end_transaction(log, PRODUCER["producer_id"], commit=False)
+    assert cleaning.clean()
+    if is_index_corrupt:
+        monkeypatch.setattr(TransactionIndex, "collect", fail)
+
+    truncate_diverged(log, marker)
+    assert log.is_overcompacted == is_index_corrupt

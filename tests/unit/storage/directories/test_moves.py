@@ -13,6 +13,7 @@ from kavka.config.topic import resolve
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import ManualClock
+from kavka.storage.directories.moves import CHUNK
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.append import AppendInfo
 from kavka.storage.log.deletion import delete_old_segments
@@ -22,6 +23,7 @@ from kavka.storage.log.truncation import truncate
 from tests import encryption
 from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values
+from tests.unit.storage.cleaner_support import end_transaction
 
 TP = TopicPartition("orders", 0)
 
@@ -235,32 +237,48 @@ def test_empty_partitions_and_those_emptied_during_the_move_are_moved(tmp_path: 
     run(tmp_path, test)
 
 
-@pytest.mark.parametrize("copied", [0, 1], ids=["before the first chunk", "after it"])
+async def move_while_deleting(world: World, *, copies_first: bool) -> Log:
+    """Move a log whose first segment, with a whole transaction, is deleted meanwhile."""
+    log = world.log()
+    append(log, "x", producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)
+    fill(log, 3, size=CHUNK // 2)
+    end_transaction(log, 7, commit=True)
+    log.roll()
+    fill(log, 10)
+    world.move(1)
+    (move,) = world.manager.mover
+    while copies_first and not move.future.size:
+        await asyncio.sleep(0)
+    assert move.future.log_end_offset < 4  # the marker
+    log.increment_log_start_offset(5)
+    world.manager.remove_segments(delete_old_segments(log, 2_000))
+    await settled(world)
+    assert world.home() == 1
+    assert list(read_values(world.now())) == list(range(5, 15))
+    return world.now()
+
+
+def test_a_deletion_that_overtakes_the_copy_leaves_no_transaction_open(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        new = await move_while_deleting(world, copies_first=True)
+        assert new.last_stable_offset == new.log_end_offset
+
+    run(tmp_path, test)
+
+
+@pytest.mark.parametrize("copies_first", [False, True])
 def test_a_deletion_that_overtakes_the_copy_does_not_hide_a_missing_segment(
-    tmp_path: Path, copied: int
+    tmp_path: Path, copies_first: bool
 ) -> None:
     async def test(world: World) -> None:
-        log = world.log()
-        fill(log, 10)
-        log.roll()
-        fill(log, 10)
-
-        async def overtake(copy: Log) -> None:
-            if copied:
-                copy.append_as_follower(log.read(0, 1, 1).view())
-            log.increment_log_start_offset(10)
-            world.manager.remove_segments(delete_old_segments(log, 2_000))
-
-        await world.manager.mover.rebuild(log, overtake, lambda _: None)
-        new = world.now()
-        assert list(read_values(new)) == list(range(10, 20))
+        new = await move_while_deleting(world, copies_first=copies_first)
         vanishing = new.roll()
         fill(new, 1)
         new.roll()
         new.close()
         for path in Path(new.directory).glob(f"{vanishing.base_offset:020}.*"):
             path.unlink()
-        assert world.manager.load_copy(new, new.directory, 10).is_damaged
+        assert world.manager.load_copy(new, new.directory, 5).is_damaged
 
     run(tmp_path, test)
 

@@ -813,6 +813,17 @@ def test_a_follower_rejects_a_batch_whose_magic_is_damaged(
     assert log.log_end_offset == 0
 
 
+def test_a_new_log_that_restarts_at_a_later_offset_stores_its_topic_id(
+    new_partition_dir: Callable[..., PartitionDir],
+) -> None:
+    partition_dir = new_partition_dir()
+    log = partition_dir.load(topic_id=b"1" * 16).log
+    truncate_fully(log, 100)
+    append(log, "a")
+    log.close()
+    assert partition_dir.open().topic_id == b"1" * 16
+
+
 def test_an_assigned_topic_id_is_stored_with_the_first_record(
     new_partition_dir: Callable[..., PartitionDir],
 ) -> None:
