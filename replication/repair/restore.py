@@ -19,8 +19,8 @@ from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import read_header
-from kavka.protocol.records.replicated import iter_headers
+from kavka.protocol.records.batch import iter_batches, read_header
+from kavka.protocol.records.replicated import in_format_2
 from kavka.replication.fetching.deletions import continuation, inherit_bounds
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.decisions import rebuild_case
@@ -363,7 +363,7 @@ class Restore:
             if batches and leader_lost_head:
                 truncate_fully(copy, min(offset, batches[0][0].base_offset))
             data = memoryview(b"".join(data for _, data in batches))
-            self._skip_to_batches(copy, data)  # first, because it clears the leader epochs
+            self._skip_to_batches(copy, data)  # first, because it resets the epochs and bounds
             copy.leader_epochs.expect(peer.epochs, copy.log_end_offset)
             if not batches:
                 return
@@ -420,9 +420,12 @@ class Restore:
 
     def _skip_to_batches(self, copy: Log, data: memoryview) -> None:
         """Skip the deleted records before ``data``, whose first batch may hold the log's start."""
-        if found := next(iter_headers(data, copy.log_end_offset), None):
-            _, first = found
-            skip_deleted(copy, min(first.base_offset, self._log.log_start_offset))
+        start = self._log.log_start_offset
+        if copy.log_end_offset < start and (found := next(iter_batches(data), None)):
+            _, size, _ = found
+            # A compressed message of an old format does not show its first offset.
+            first = read_header(in_format_2(data[:size], copy.log_end_offset))
+            skip_deleted(copy, min(first.base_offset, start))
 
     def _append(self, copy: Log, data: memoryview) -> int:
         self._require_room(len(data))

@@ -17,7 +17,8 @@ from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import is_transient
 from kavka.storage.loading.partition_files import PartitionFiles
 from kavka.storage.loading.witnesses import Witnesses
-from kavka.storage.log.damage import DAMAGE_FILE, save_damage, write_damage
+from kavka.storage.log.damage import DAMAGE_FILE, write_damage
+from kavka.storage.log.deletion import forget_deleted_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_reader import MISSING_FILE
@@ -137,7 +138,7 @@ def _drop_before(log: Log, offset: int) -> list[SegmentDeletion]:
         log.raise_start(following)
     if deletions:
         _accept(log)
-        save_damage(log.fs, log.directory, log.segments)
+        forget_deleted_damage(log)
     return deletions
 
 

@@ -15,6 +15,7 @@ from kavka.runtime.time_slicing import SlicedWork
 from kavka.storage.log.damage import save_damage
 from kavka.storage.log.files import SegmentDeletion
 from kavka.storage.log.log import Log
+from kavka.storage.log.replay import forget_deleted_transactions
 from kavka.storage.log.retention import LogBounds, RetentionRules, committed, deletable
 from kavka.storage.log.segment import MAX_RELATIVE_OFFSET, Segment
 
@@ -161,14 +162,21 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
                 gone.size,
                 reason,
             )
-    if had_damage:
-        save_damage(log.fs, log.directory, log.segments)
     log.start_at_first_segment()
+    if had_damage:
+        forget_deleted_damage(log)
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
     deletions[-1].add(set_old_snapshots_aside(log, reach))
     if log.on_flush_due is not None:  # the leader epochs must show that this was no loss
         log.on_flush_due(log)
     return deletions
+
+
+def forget_deleted_damage(log: Log) -> None:
+    """Drop the effects of damage whose segments are gone, because no repair will undo them."""
+    save_damage(log.fs, log.directory, log.segments)
+    forget_deleted_transactions(log.producers, log.segments)
+    log.raise_start(log.log_start_offset)  # wakes the fetches that wait for the last stable offset
 
 
 def set_old_snapshots_aside(log: Log, below: int | None = None) -> list[str]:

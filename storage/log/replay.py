@@ -148,15 +148,29 @@ def _may_have_records(segments: Segments, producer_id: int, first: int, end: int
     return False
 
 
-def forget_compacted_transactions(
+def forget_deleted_transactions(producers: ProducerState, segments: Segments) -> None:
+    """End the open transactions whose records all lay in deleted segments.
+
+    Their markers may have been deleted too, in damage that kept them from the producer state. A
+    transaction that does go on is opened again by its next record.
+    """
+    for first_offset, producer_id in [*producers.open_transactions()]:
+        producer = producers.get(producer_id)
+        assert producer is not None
+        if max(first_offset, producer.last_offset) < segments.first.base_offset:
+            producers.forget_transaction(first_offset)
+
+
+def forget_removed_transactions(
     producers: ProducerState, segments: Segments, purged_to: int, clock: Clock
 ) -> None:
-    """End a restored state's open transactions whose markers compaction may have removed since.
+    """End a restored state's open transactions whose markers may have been removed since.
 
     Compaction removes a marker only below ``purged_to``, and only after all records of its
     transaction. If a transaction has records after the state's offset, the replay opens it again.
     Raises OSError.
     """
+    forget_deleted_transactions(producers, segments)
     for first_offset, producer_id in [*producers.open_transactions()]:
         if max(first_offset, segments.first.base_offset) >= purged_to:
             break
@@ -189,7 +203,7 @@ def rebuild_producers(
 
     saved = None if savepoint is None else (savepoint.offset, savepoint.producers)
     start = expected = producers.reload(log_start_offset, end_offset, expiry_time_ms(clock), saved)
-    forget_compacted_transactions(producers, segments, purged_to, clock)
+    forget_removed_transactions(producers, segments, purged_to, clock)
     if start < end_offset:
         for segment in segments.reaching(start):
             if segment.base_offset >= end_offset:

@@ -18,7 +18,7 @@ from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import end_of_batches
 from kavka.storage.log.replay import (
-    forget_compacted_transactions,
+    forget_removed_transactions,
     is_suspect,
     rebuild_producers,
     replay_batch,
@@ -74,7 +74,7 @@ def _replay_to(log: Log, state: ProducerState, offset: int) -> SlicedWork[None]:
         return
     with log.health.during("read"):
         purged_to = log.bounds.value.complete_from
-        forget_compacted_transactions(state, log.segments, purged_to, log.clock)
+        forget_removed_transactions(state, log.segments, purged_to, log.clock)
     for segment, batches in walk(log, start, offset, step_bytes=_BYTES_PER_STEP):
         reader = None
         with log.health.during("read"):
@@ -204,12 +204,12 @@ def truncate_fully(log: Log, offset: int) -> None:
         log.leader_epochs.clear()
         log.restart_at(offset)
         _notify_owner(log, deletions)
-    if not had_files:  # an append stores the id only if it creates the first segment
+    if not had_files:  # write the id's file, which otherwise comes with the first segment
         log.assign_topic_id(log.topic_id)
 
 
 def skip_deleted(copy: Log, start: int) -> None:
-    """Restart a copy of a log at ``start``, if it ends before. The records below are deleted.
+    """Restart a copy at ``start`` if it ends before. Its original must serve no record below.
 
     A gap instead would keep a transaction open whose marker it skips. It would also look like
     compaction, and so excuse a segment that vanishes later. Raises KAFKA_STORAGE_ERROR.

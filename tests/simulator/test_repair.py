@@ -3,6 +3,8 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.records.batch import Record
+from kavka.protocol.records.legacy import build_message_set
 from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
@@ -18,6 +20,11 @@ VALUES = [b"%01000d" % number for number in range(90)]
 BATCH = 1070  # bytes
 
 
+def roll_all(cluster):
+    for number, node in cluster.nodes.items():
+        node.process.loop.call_soon(cluster.log(number).roll)
+
+
 def filled(**settings):
     """Return a cluster whose logs have three segments."""
     cluster = Cluster(
@@ -25,8 +32,7 @@ def filled(**settings):
     )
     for number, value in enumerate(VALUES):
         if number and number % 30 == 0:
-            for each, node in cluster.nodes.items():
-                node.process.loop.call_soon(cluster.log(each).roll)
+            roll_all(cluster)
         assert cluster.produce(value) is ErrorCode.NONE
     pass_time(cluster, 6)
     return cluster
@@ -226,39 +232,89 @@ def test_a_rebuild_without_the_deleted_records_does_not_hide_the_next_missing_se
     assert read_values(cluster.log(2)).get(len(VALUES)) == "lost"
 
 
-@pytest.mark.parametrize("deleted_to", [45, 75, 93], ids=["damage", "intact", "all"])
-def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_to):
+def test_a_rebuild_begins_at_the_compressed_old_message_that_holds_the_start_offset():
+    cluster = Cluster(log_retention_ms="-1", log_segment_bytes="1048576")
+    for first in range(0, 90, 5):
+        if first % 30 == 0:
+            roll_all(cluster)
+        records = [Record(first + index, 0, b"key", b"value") for index in range(5)]
+        message = memoryview(build_message_set(records, 1, codec=1))
+        for number, node in cluster.nodes.items():
+            node.process.loop.call_soon(cluster.log(number).append_as_follower, message)
+        pass_time(cluster, 0.05)
+    assert cluster.produce(b"new") is ErrorCode.NONE
+    pass_time(cluster, 6)
+    delete_records(cluster, 12)
+    pass_time(cluster, 6)
+    without_middle_segment(cluster, 2)
+    start(cluster, 2)
+    cluster.wait(lambda: not cluster.log(2).is_damaged)
+    assert cluster.log(2).segments.first.base_offset == 10
+
+
+def rebuilding_lost_marker():
+    """Return a cluster whose broker 2 has copied a transaction's records, but not yet its marker.
+
+    The segments have 30 offsets each, and a batch holds offsets 44 to 46.
+    """
     cluster = Cluster(
         log_retention_ms="-1", log_segment_bytes="1048576", replica_repair_bytes_per_second="65536"
     )
     cluster.age_ms = 0
     append(cluster, (b"key", b"value"), base_sequence=0, **TRANSACTION)
-    for offset in range(1, 93):
+    while (offset := cluster.log(1).log_end_offset) < 93:
         if offset % 30 == 0:
-            for each, node in cluster.nodes.items():
-                node.process.loop.call_soon(cluster.log(each).roll)
+            roll_all(cluster)
         if offset == 40:
             append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
         else:
-            append(cluster, (b"key", bytes(3000)))
+            append(cluster, *[(b"key", bytes(3000))] * (3 if offset == 44 else 1))
     pass_time(cluster, 6)
     kill(cluster, 2)
-    node, leader = cluster.nodes[2], cluster.nodes[1]
+    node = cluster.nodes[2]
     node.fs.unlink(f"/data/t-0/{30:020}.log")
     node.start()
     cluster.wait(
         lambda: node.is_ready and any(each.future.size for each in node.process.broker.logs.mover)
     )
     (move,) = node.process.broker.logs.mover
-    assert 0 < move.future.log_end_offset <= 40
-    leader.process.loop.call_soon(leader.partition(TP).delete_records_before, deleted_to)
-    node.process.loop.call_soon(cluster.log(2).increment_log_start_offset, deleted_to)
-    cluster.wait(lambda: cluster.log(2) is not move.current)
+    assert move.future.log_end_offset <= 40
+    return cluster
+
+
+def delete_records(cluster, offset):
+    leader, follower = cluster.nodes[1], cluster.nodes[2]
+    leader.process.loop.call_soon(leader.partition(TP).delete_records_before, offset)
+    follower.process.loop.call_soon(cluster.log(2).increment_log_start_offset, offset)
+
+
+@pytest.mark.parametrize("deleted_to", [45, 75, 93], ids=["inside a batch", "past damage", "all"])
+def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_to):
+    cluster = rebuilding_lost_marker()
+    damaged = cluster.log(2)
+    delete_records(cluster, deleted_to)
+    cluster.wait(lambda: cluster.log(2) is not damaged)
     pass_time(cluster, 3)
     log = cluster.log(2)
     assert log.last_stable_offset == log.log_end_offset == 93
-    assert not log.producers.open_transactions()
-    assert list(read_values(log)) == list(range(deleted_to, 93))
+    assert set(read_values(log)) >= set(range(deleted_to, 93))
+
+
+def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
+    cluster = rebuilding_lost_marker()
+    damaged = cluster.log(2)
+    delete_records(cluster, 75)
+    cluster.nodes[2].fill_disk()
+    pass_time(cluster, 5)
+    cluster.nodes[2].free_disk()
+    cluster.wait(lambda: not damaged.is_damaged)
+    assert cluster.log(2) is damaged
+    assert damaged.last_stable_offset == 93
+
+    kill(cluster, 2)
+    start(cluster, 2)
+    pass_time(cluster, 3)
+    assert cluster.log(2).last_stable_offset == 93
 
 
 def test_a_rebuild_does_not_copy_damage_that_was_unknown_at_its_start():

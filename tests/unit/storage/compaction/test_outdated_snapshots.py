@@ -67,6 +67,30 @@ def test_a_transaction_whose_records_retention_has_deleted_is_not_reopened(clean
     assert log.last_stable_offset == log.log_end_offset
 
 
+@pytest.mark.parametrize("has_records_left", [True, False])
+def test_a_start_ends_an_open_transaction_only_if_all_its_records_are_deleted(
+    tmp_path, has_records_left
+):
+    directory = PartitionDir(str(tmp_path / "uncompacted-0"))
+    log = directory.open()
+    write_in_transaction(log)
+    log.roll()
+    put(log, (b"a", b"1"))
+    if has_records_left:
+        write_in_transaction(log, sequence=1)
+    delete_oldest(log, 1, "retention")
+    assert log.last_stable_offset == log.log_start_offset  # as in Kafka
+    log.close()
+    log = directory.open()
+    log.advance_high_watermark(log.log_end_offset)
+    assert (log.last_stable_offset < log.log_end_offset) == has_records_left
+
+    later = write_in_transaction(log, sequence=1 + has_records_left)
+    end_transaction(log, PRODUCER, commit=False)
+    (aborted,) = aborted_transactions(log, later, log.read(later, 1000, log.log_end_offset))
+    assert aborted.first_offset <= later
+
+
 def test_it_is_not_reopened_after_a_change_of_the_policy(cleaning):
     remove_transaction(cleaning)
     cleaning.partition_dir = PartitionDir(cleaning.log.directory)
