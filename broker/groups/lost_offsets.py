@@ -15,6 +15,7 @@ from kavka.broker.groups.offsets.committed import NO_LEADER_EPOCH, CommittedOffs
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.runtime.loggers import get_logger
+from kavka.storage.directories.meta import LogDirectoryError
 
 if TYPE_CHECKING:
     from kavka.broker.groups.coordinator import GroupCoordinator
@@ -29,12 +30,17 @@ _WRITES_PER_FLUSH: Final = 500  # without a limit, the first could time out befo
 async def lower_offsets(
     groups: "GroupCoordinator", replicas: "ReplicaManager", ends: Mapping[TopicPartition, int]
 ) -> bool:
-    """Lower all offsets that lie beyond these log ends. Return whether that is on disk."""
+    """Lower all offsets that lie beyond these log ends. Return whether that is on disk.
+
+    Only an offline log is allowed to fail. Otherwise this raises LogDirectoryError, because the
+    next start could no longer tell new records from those that the groups have read.
+    """
     await groups.loaded()
     is_stored = True
     results: asyncio.Queue[ErrorCode] = asyncio.Queue()
     for owned in groups.registry.partitions():
-        producers = replicas.partitions_of(GROUP_METADATA_TOPIC)[owned.index].log.producers
+        offsets_log = replicas.partitions_of(GROUP_METADATA_TOPIC)[owned.index].log
+        producers = offsets_log.producers
         remaining = sorted(owned.groups)
         while remaining:
             writes = 0
@@ -46,11 +52,18 @@ async def lower_offsets(
                     groups.offsets.rewrite(group, partition, value, producer, results.put_nowait)
                     writes += 1
             for _ in range(writes):
-                is_stored &= await results.get() is ErrorCode.NONE
+                code = await results.get()
+                if code is not ErrorCode.NONE and offsets_log.offline is None:
+                    raise LogDirectoryError(
+                        "offsets whose records were lost could not be lowered in "
+                        f"{offsets_log.directory} ({code.name}): check that its disk works and "
+                        "has free space, and start again"
+                    )
+                is_stored &= code is ErrorCode.NONE
     if not is_stored:
         log.error(
-            "Failed to store the lowered offsets. Groups that do not commit before the next "
-            "restart may skip new records"
+            "Failed to store the lowered offsets in an offline log. Its groups may skip new "
+            "records after the next restart"
         )
     return is_stored
 

@@ -237,6 +237,48 @@ def test_offsets_are_lowered_wherever_the_start_is_interrupted(power):
     assert 3 < step < 99
 
 
+def start_with_failing_rewrite(monkeypatch, site, fail):
+    """Start after a power loss, and call ``fail`` just before the first offset is lowered."""
+    rewrite = OffsetManager.rewrite
+
+    def fail_and_rewrite(*arguments):
+        monkeypatch.setattr(OffsetManager, "rewrite", rewrite)
+        fail()
+        rewrite(*arguments)
+
+    monkeypatch.setattr(OffsetManager, "rewrite", fail_and_rewrite)
+    site.cut_power("coordinators")
+    site.power_on()
+    site.sleep(3)
+
+
+def test_no_record_is_accepted_until_the_lowered_offset_is_stored(monkeypatch):
+    site, application = with_unsynced_tail()
+    node = site.nodes[1]
+    start_with_failing_rewrite(monkeypatch, site, node.fill_disk)
+    node.free_disk()
+    site.wait_until_ready()
+    for _ in range(5):
+        site.run(application.produce("input", b"new"))
+    restart(site)
+    assert site.run(application.committed("input")) == 1
+
+
+def test_a_failed_disk_under_the_offsets_does_not_prevent_the_start(monkeypatch):
+    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
+    node = site.nodes[1]
+
+    def fail_directory():
+        node.process.stop = node.process.loop.create_future  # postpones the operator's restart
+        logs = node.process.broker.logs
+        home = logs.directory_of(TopicPartition(GROUP_METADATA_TOPIC, 0))
+        logs.directories.failed(home, OSError(errno.EIO, "Input/output error"))
+
+    start_with_failing_rewrite(monkeypatch, site, fail_directory)
+    assert node.process.broker.logs.directories.offline_reasons()
+    assert site.run(application.produce("input", b"new")) == 1
+
+
 @pytest.mark.parametrize("commit", [False, True])
 def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
     site, application = with_unsynced_tail()
