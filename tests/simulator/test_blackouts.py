@@ -9,6 +9,7 @@ from kavka.broker.groups.offset_manager import OffsetManager
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from tests.simulator.blackouts import client
 from tests.simulator.blackouts.applications import APPLICATIONS, Jobs, LostTail, Pipeline
 from tests.simulator.blackouts.cases import SHAPES, cases, prepared, run
@@ -256,11 +257,41 @@ def test_no_record_is_accepted_until_the_lowered_offset_is_stored(monkeypatch):
     site, application = with_unsynced_tail()
     node = site.nodes[1]
     start_with_failing_rewrite(monkeypatch, site, node.fill_disk)
+    assert not node.is_ready
     node.free_disk()
     site.wait_until_ready()
     for _ in range(5):
         site.run(application.produce("input", b"new"))
     restart(site)
+    assert site.run(application.committed("input")) == 1
+
+
+def test_the_start_waits_for_a_flush_of_lowered_offsets_beyond_the_commit_timeout(monkeypatch):
+    site, application = with_unsynced_tail(offsets_commit_timeout_ms="500")
+    node = site.nodes[1]
+    request_flush = ReplicaManager._request_flush
+
+    def request_late(replicas, partition):
+        node.process.loop.call_later(5, request_flush, replicas, partition)
+
+    def slow_down():
+        monkeypatch.setattr(ReplicaManager, "_request_flush", request_late)
+
+    start_with_failing_rewrite(monkeypatch, site, slow_down)
+    assert not node.is_ready
+    site.wait_until_ready()
+    monkeypatch.undo()
+    for _ in range(5):
+        site.run(application.produce("input", b"new"))
+    restart(site, "records")
+    assert site.run(application.committed("input")) == 1
+
+
+def test_a_limit_that_rejects_the_lowered_offset_does_not_prevent_the_start():
+    site, application = with_unsynced_tail()
+    limit = {"max.message.bytes": "70"}
+    site.run(application.configure(TOPIC_RESOURCE, GROUP_METADATA_TOPIC, limit))
+    restart(site, "coordinators")
     assert site.run(application.committed("input")) == 1
 
 
