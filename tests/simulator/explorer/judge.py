@@ -273,7 +273,7 @@ class Judge:
         self._do(Consumer, Consumer.consume, ledger)
         if not ledger.group_may_skip:
             for write in self._due(ledger):
-                if write.serial not in ledger.consumed:
+                if write.serial not in ledger.consumed and not ledger.may_have_been_hidden(write):
                     yield f"{write} of {ledger.name}"
 
     def _undelivered(self, ledger: Ledger) -> Iterator[str]:

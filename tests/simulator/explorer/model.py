@@ -148,6 +148,7 @@ class Ledger:
         self.deleted_before = 0
         self.exposures = 0  # those that may have taken records
         self.exposed_at = NEVER
+        self.may_have_lost_flushed_records = False
         # the consumer group
         self.position = Position()
         self.last_commit_at = 0.0
@@ -165,6 +166,13 @@ class Ledger:
         self.accepted: set[bytes] = set()
         self.share_exposures = 0
         self.share_group_may_skip = False
+
+    def may_have_been_hidden(self, write: Write) -> bool:
+        """Return whether a consumer may have read a log that had a lost record in its place."""
+        if not (self.is_compacted and self.may_have_lost_flushed_records):
+            return False
+        same_key = (each for each in self.writes.values() if each.key == write.key)
+        return any(each.may_be_lost and each.serial > write.serial for each in same_key)
 
     def may_be_committed_beyond_end(self) -> bool:
         """Return whether a stale commit, as for a deleted namesake, may exceed the log's end."""
@@ -258,6 +266,7 @@ class Model:
     def _expose_records(self, ledger: Ledger, exposure: Exposure) -> None:
         ledger.exposures += 1
         ledger.exposed_at = self.site.world.now
+        ledger.may_have_lost_flushed_records |= exposure.loss is Loss.ANYTHING
         for each in ledger.writes.values():
             each.may_be_lost |= each.stored_at > exposure.safe_until
         ledger.may_have_lowered_offsets = self.site.is_standalone
