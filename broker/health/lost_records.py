@@ -46,9 +46,10 @@ class LostRecords:
         self._report({tp: f"from offset {end}" for tp, end in log_ends.items()})
         await self._save()
 
-    def report_unclean_election(self, partitions: Iterable[TopicPartition]) -> None:
-        """Add partitions whose new leader may lack acknowledged records."""
+    async def report_unclean_election(self, partitions: Iterable[TopicPartition]) -> None:
+        """Add and store partitions whose next leader may lack acknowledged records."""
         self._report(dict.fromkeys(partitions, "in an unclean election"))
+        await self._save()
 
     async def watch(self) -> None:
         """Store further reports, and end the advice an hour after the last."""

@@ -8,7 +8,7 @@ of its state.
 import asyncio
 from asyncio import Future
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Final, NamedTuple
@@ -223,12 +223,15 @@ class ActiveController:
         return failure.error
 
     async def decide(
-        self, partitions: Iterable[TopicPartition], decision: Decision
+        self,
+        partitions: Iterable[TopicPartition],
+        decision: Decision,
+        before_writing: Callable[[], Awaitable[None]],
     ) -> dict[TopicPartition, Outcome]:
         """Call ``decision`` for each partition, and store the leader and ISR that it returns.
 
         Return each partition's outcome: the KafkaError that ``decision`` raised, or None. Every
-        write bumps the leader epoch.
+        write bumps the leader epoch. ``before_writing`` runs between decisions and their writes.
 
         The controller's copy of a partition's state may be outdated, because leaders change the ISR
         in the store and report the change with a delay. So after a version conflict, the state is
@@ -259,6 +262,7 @@ class ActiveController:
                     writes.append(_StateWrite(tp, partition, state))
                 elif tp not in reread:
                     again.append(tp)
+            await before_writing()
             for tp, conflict in (await self._write_states(writes, bool(reread))).items():
                 if isinstance(conflict, NoNode):
                     outcomes[tp] = KafkaError(

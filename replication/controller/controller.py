@@ -22,6 +22,7 @@ from kavka.replication import znodes
 from kavka.replication.controller.active import ActiveController, OpenChannel
 from kavka.replication.controller.event_handlers import EventHandlers
 from kavka.replication.controller.event_queue import ControllerMoved, Event, EventQueue, run_event
+from kavka.replication.controller.leadership import ReportUnclean
 from kavka.replication.controller.operations import (
     CreatedTopic,
     ElectionType,
@@ -111,7 +112,7 @@ class Controller:
         self._event_done = Signal()  # fires after every event
         self._task: asyncio.Task[None] | None = None
         self._unclean_elections = 0  # in earlier controller epochs
-        self.on_unclean_election: Callable[[list[TopicPartition]], None] = lambda partitions: None
+        self.on_unclean_election: ReportUnclean | None = None
         """Callback for partitions whose new leader may lack records. Set it before ``start``."""
         self._losses = 0  # counts the events that may have taken /controller from this broker
         self._registered = True  # the broker is registered in the current session

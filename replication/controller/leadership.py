@@ -4,7 +4,7 @@ This module applies the rules in ``elections`` to new partitions, broker failure
 shutdown, reassignments and ElectLeaders requests.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Set
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Set
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import NO_LEADER, TopicPartition
@@ -20,6 +20,13 @@ from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.controller")
 
+ReportUnclean = Callable[[list[TopicPartition]], Awaitable[None]]
+"""A function that stores the advice for partitions whose next leader may lack records."""
+
+
+def _is_unclean(leader: int, state: StateNode) -> bool:
+    return leader not in (NO_LEADER, *state.complete, *state.last_known)
+
 
 class LeaderElector:
     """The part of the controller that elects partition leaders, for one controller epoch.
@@ -32,7 +39,7 @@ class LeaderElector:
         self._controller = controller
         self._cluster = controller.cluster
         self.log_ends = LogEnds(controller)
-        self.on_unclean_election: Callable[[list[TopicPartition]], None] = lambda partitions: None
+        self.on_unclean_election: ReportUnclean | None = None
 
     def has_leader(self, tp: TopicPartition) -> bool:
         """Return whether a partition's leader is alive and its log is online."""
@@ -54,30 +61,39 @@ class LeaderElector:
         before = {tp: self._cluster.get(tp).state for tp in partitions}
         # Leaders report ISR changes late, so a choice can rest on a newer state than ``before``.
         replaced: dict[TopicPartition, StateNode | None] = {}
+        unreported: list[TopicPartition] = []
 
         def choose(tp: TopicPartition, partition: ControllerPartition) -> ElectionResult | None:
             choice = decision(tp, partition)
             if choice is not None:
-                replaced[tp] = partition.state
+                replaced[tp] = state = partition.state
+                if state and self._needs_advice(choice.leader, state):
+                    unreported.append(tp)
             return choice
 
-        outcomes = await self._controller.decide(before, choose)
-        unreported = []
+        async def report() -> None:
+            """Store the advice first, because a controller can stop right after an election."""
+            if unreported and self.on_unclean_election is not None:
+                await self.on_unclean_election(unreported)
+            unreported.clear()
+
+        outcomes = await self._controller.decide(before, choose, report)
         for tp, known in before.items():
             partition = self._cluster.get(tp)
             if partition.state is not known and partition.state is not None:
                 leader, state = partition.state.leader, replaced.get(tp)
-                if state and leader not in (NO_LEADER, *state.complete, *state.last_known):
+                if state and _is_unclean(leader, state):
                     self._controller.unclean_elections += 1
-                    # The last complete replica reports its own loss before it registers.
-                    if self._cluster.brokers.keys().isdisjoint(state.last_known):
-                        unreported.append(tp)
                 skipped = () if excluded is None else excluded[tp]
                 targets = [replica for replica in partition.replicas if replica not in skipped]
                 batch.add_leader_and_isr(targets, tp, is_new=known is None)
-        if unreported:
-            self.on_unclean_election(unreported)
         return outcomes
+
+    def _needs_advice(self, leader: int, state: StateNode) -> bool:
+        """Return whether electing ``leader`` may lose records that no broker has reported yet."""
+        # The last complete replica reports its own loss before it registers.
+        is_reported = not self._cluster.brokers.keys().isdisjoint(state.last_known)
+        return _is_unclean(leader, state) and not is_reported
 
     async def elect_missing_leaders(
         self, partitions: Iterable[TopicPartition], batch: RequestBatch

@@ -4,7 +4,7 @@ import pytest
 
 from kavka.runtime.standing_problems import Kind
 from tests.simulator.cluster import Cluster
-from tests.simulator.steps import pass_time, produce
+from tests.simulator.steps import kill, pass_time, produce, start, state
 
 pytestmark = pytest.mark.simulator
 
@@ -60,4 +60,26 @@ def test_an_unclean_election_does_not_hide_a_blackout() -> None:
     outage(cluster, (1, 2, 3), gap=8)
     assert advice(cluster) == ["t-0 in an unclean election"]
     outage(cluster, ())
+    assert advice(cluster) == ["t-0 in an unclean election"]
+
+
+def test_the_advice_survives_a_controller_that_dies_at_its_unclean_election() -> None:
+    cluster = Cluster(unclean_leader_election_enable="true", min_insync_replicas="1")
+    kill(cluster, 2, 3)
+    cluster.wait(lambda: cluster.isr() == {1})
+    produce(cluster, 5)
+    kill(cluster, 1)
+    survivor = cluster.nodes[2]
+
+    def kill_once_elected(_: int) -> None:
+        if state(cluster).leader == 2:
+            cluster.zookeeper.on_write = lambda _: None
+            cluster.zookeeper.loop.call_soon(lambda: survivor.kill(power=False))
+
+    cluster.zookeeper.on_write = kill_once_elected
+    survivor.start()
+    cluster.wait(lambda: not survivor.is_up, 60)
+    survivor.start()
+    cluster.wait(lambda: survivor.is_ready, 60)
+    start(cluster, 1, 3)
     assert advice(cluster) == ["t-0 in an unclean election"]

@@ -62,7 +62,7 @@ class OnePartition:
         return topics if self._unclean else set()
 
     async def decide(
-        self, partitions: Iterable[TopicPartition], decision: Decision
+        self, partitions: Iterable[TopicPartition], decision: Decision, before_writing
     ) -> dict[TopicPartition, Outcome]:
         if not list(partitions):
             return {}
@@ -71,6 +71,7 @@ class OnePartition:
             choice = decision(TP, self.partition)
         except KafkaError as error:
             return {TP: error}
+        await before_writing()
         if choice is not None:
             self.partition.state = state(choice.leader, choice.isr, leader_epoch=LEADER_EPOCH + 1)
         return {TP: None}
@@ -251,7 +252,11 @@ def test_electing_a_replica_that_has_just_joined_the_isr_is_not_unclean() -> Non
     controller.stored = state(1, (1, 2, 3))
     controller.cluster.shutting_down.add(1)
     reported: list[TopicPartition] = []
-    controller.elector.on_unclean_election = reported.extend
+
+    async def report(partitions):
+        reported.extend(partitions)
+
+    controller.elector.on_unclean_election = report
     asyncio.run(controller.elector.move_leaders_from(1, [TP], controller.batch))
     assert controller.partition.leader == 2
     assert (controller.unclean_elections, reported) == (0, [])
