@@ -172,7 +172,9 @@ class Ledger:
         if not (self.is_compacted and self.may_have_lost_flushed_records):
             return False
         same_key = (each for each in self.writes.values() if each.key == write.key)
-        return any(each.may_be_lost and each.serial > write.serial for each in same_key)
+        lost_later = (each for each in same_key if each.may_be_lost and each.serial > write.serial)
+        # A tombstone may have expired before the consumer came.
+        return any(each.serial in self.consumed or each.value is None for each in lost_later)
 
     def may_be_committed_beyond_end(self) -> bool:
         """Return whether a stale commit, as for a deleted namesake, may exceed the log's end."""
