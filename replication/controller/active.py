@@ -262,6 +262,7 @@ class ActiveController:
                     writes.append(_StateWrite(tp, partition, state))
                 elif tp not in reread:
                     again.append(tp)
+            self._require_active()
             await before_writing()
             for tp, conflict in (await self._write_states(writes, bool(reread))).items():
                 if isinstance(conflict, NoNode):
