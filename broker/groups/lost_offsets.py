@@ -114,7 +114,8 @@ def _lowered(
 ) -> Iterator[tuple[int | None, CommittedOffset]]:
     """Yield a partition's commits, capped at ``end``, if any of them lies beyond it.
 
-    The later of two commits wins, so all are written again in their order.
+    The later of two commits wins, so all are written again in their order. An interruption leaves
+    a commit after those that had followed it, so it is capped at their offsets too.
     """
     highest = group.offsets.highest(partition)
     if end is None or highest <= end:
@@ -127,8 +128,10 @@ def _lowered(
         highest,
         end,
     )
-    for producer_id, value in group.offsets.commits(partition):
-        if value.offset > end:
-            yield producer_id, value._replace(offset=end, leader_epoch=NO_LEADER_EPOCH)
+    commits = group.offsets.commits(partition)
+    for index, (producer_id, value) in enumerate(commits):
+        limit = min(end, *(each.offset for _, each in commits[index:]))
+        if value.offset > limit:
+            yield producer_id, value._replace(offset=limit, leader_epoch=NO_LEADER_EPOCH)
         else:
             yield producer_id, value

@@ -323,6 +323,29 @@ def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
     assert site.run(application.committed("input")) == (1 if commit else 0)
 
 
+def test_an_interrupted_lowering_does_not_undo_a_rewind(monkeypatch):
+    site, application = with_unsynced_tail()
+    producer = TransactionalProducer(site, 2)
+    site.run(producer.initialize())
+    site.run(producer.send_offset("input", 4))
+    site.run(application.commit("input", 0))
+    rewrite = OffsetManager.rewrite
+
+    def rewrite_only_the_first(*arguments):
+        monkeypatch.setattr(OffsetManager, "rewrite", lambda *_: None)
+        rewrite(*arguments)
+
+    monkeypatch.setattr(OffsetManager, "rewrite", rewrite_only_the_first)
+    site.cut_power("coordinators")
+    site.power_on()
+    site.sleep(3)
+    assert not site.nodes[1].is_ready
+    monkeypatch.undo()
+    restart(site)
+    site.run(producer.end(commit=True))
+    assert site.run(application.committed("input")) == 0
+
+
 def test_the_marker_of_a_lowered_offset_survives_the_next_power_loss():
     site, _ = with_unsynced_tail()
     producer = TransactionalProducer(site, 1)
