@@ -114,8 +114,8 @@ def _lowered(
 ) -> Iterator[tuple[int | None, CommittedOffset]]:
     """Yield a partition's commits, capped at ``end``, if any of them lies beyond it.
 
-    The later of two commits wins, so all are written again in their order. An interruption leaves
-    a commit after those that had followed it, so it is capped at their offsets too.
+    The later of two commits wins, so all are written again in their order. If that is
+    interrupted, a superseded pending commit can win, so it is capped at the committed offset too.
     """
     highest = group.offsets.highest(partition)
     if end is None or highest <= end:
@@ -130,7 +130,8 @@ def _lowered(
     )
     commits = group.offsets.commits(partition)
     for index, (producer_id, value) in enumerate(commits):
-        limit = min(end, *(each.offset for _, each in commits[index:]))
+        committed_later = [each.offset for owner, each in commits[index:] if owner is None]
+        limit = min([end, *committed_later])
         if value.offset > limit:
             yield producer_id, value._replace(offset=limit, leader_epoch=NO_LEADER_EPOCH)
         else:

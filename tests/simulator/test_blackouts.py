@@ -346,6 +346,18 @@ def test_an_interrupted_lowering_does_not_undo_a_rewind(monkeypatch):
     assert site.run(application.committed("input")) == 0
 
 
+@pytest.mark.parametrize("commit", [False, True])
+def test_lowering_leaves_a_pending_rewind_to_its_transaction(commit):
+    site, application = with_unsynced_tail()
+    producer = TransactionalProducer(site, 2)
+    site.run(producer.initialize())
+    site.run(producer.send_offset("input", 0))
+    restart(site, "coordinators")
+    restart(site)
+    site.run(producer.end(commit=commit))
+    assert site.run(application.committed("input")) == (0 if commit else 1)
+
+
 def test_the_marker_of_a_lowered_offset_survives_the_next_power_loss():
     site, _ = with_unsynced_tail()
     producer = TransactionalProducer(site, 1)
