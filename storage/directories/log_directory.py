@@ -114,7 +114,10 @@ class LogDirectory:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
             self.last_used_ms = _last_used_ms(fs, path)
-            self.is_replaced = self.meta is None
+            has_boot_id = fs.exists(os.path.join(path, meta.BOOT))
+            # An interrupted first start leaves meta.properties, but no boot id and no partition.
+            is_unused = not has_boot_id and not any(map(parse_directory, fs.listdir(path)))
+            self.is_replaced = self.meta is None or is_unused
             remounted = False
             if mount_id is not None:
                 self._mount = mount_id(path)
@@ -122,12 +125,12 @@ class LogDirectory:
                 remounted = bool(before and self._mount) and before != self._mount
                 if self.meta is not None:
                     self.change_count = meta.read_change_count(fs, path, self.meta)
-            if self.meta is not None:
+            if not self.is_replaced:
                 noted = meta.read_boot_id(fs, path)
                 has_cache = bool(boot) and noted == boot and not remounted
                 self.lost_unsynced_writes = noted == _LOST or not (self.was_clean or has_cache)
                 self.died_of_bus_error = not self.was_clean and meta.had_bus_error(fs, path)
-                self.may_be_snapshot = not fs.exists(os.path.join(path, meta.BOOT))
+                self.may_be_snapshot = not has_boot_id
         except BaseException:
             self.unlock()
             raise

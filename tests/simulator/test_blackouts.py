@@ -10,6 +10,7 @@ from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.replication.replicas.replica_manager import ReplicaManager
+from kavka.runtime.standing_problems import Kind
 from tests.simulator.blackouts import client
 from tests.simulator.blackouts.applications import APPLICATIONS, Jobs, LostTail, Pipeline
 from tests.simulator.blackouts.cases import SHAPES, cases, prepared, run
@@ -417,6 +418,20 @@ def test_the_offset_of_a_log_on_a_missing_disk_stays(monkeypatch, disk):
         monkeypatch.setattr(node.fs, "listdir", failing)
     site.power_on()
     assert site.run(application.committed("input")) == 4
+
+
+def test_an_interrupted_start_does_not_forget_that_a_disk_is_missing():
+    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
+    node = site.nodes[1]
+    site.run(application.configure(TOPIC_RESOURCE, "input", SYNCED))
+    node.kill(power=False)
+    node.fs.rename("/third", "/elsewhere")
+    node.start()
+    site.wait(lambda: node.fs.exists("/third/meta.properties"))
+    assert not node.fs.exists("/third/.kavka_boot"), "the start has come too far"
+    restart(site)
+    assert site.run(application.committed("input")) == 4
+    assert "input-0 from offset 0" in dict(node.process.broker.problems)[Kind.RECORDS_LOST]
 
 
 def test_a_share_group_skips_nothing_if_the_truncation_of_its_state_is_interrupted(monkeypatch):
