@@ -10,7 +10,9 @@ from kavka.broker.health.lost_records import LostRecords
 from kavka.protocol.topics import TopicPartition
 from tests.simulator.damage import segment_files
 from tests.simulator.explorer import features
+from tests.simulator.explorer.exposure import Exposure, Loss
 from tests.simulator.explorer.faults import Faults
+from tests.simulator.explorer.features import DAY
 from tests.simulator.explorer.judge import Judge
 from tests.simulator.explorer.losses import LOSSES
 from tests.simulator.explorer.model import Position
@@ -74,6 +76,17 @@ def test_a_record_that_is_acknowledged_after_a_power_loss_is_promised():
     retried = [w for w in ledger.writes.values() if w.sent_at <= ledger.exposed_at < w.stored_at]
     assert retried
     assert all(each.is_promised for each in retried)
+
+
+def test_an_old_record_that_has_survived_a_loss_must_stay_unique():
+    started = Run(standalone("compacted", "produce idle-days idle-days"), Counter())
+    started.play()
+    started.model.expose("a", Exposure(Loss.ANYTHING))
+    started.inspect()
+    writes = started.model.ledgers["a"].writes.values()
+    old = [each for each in writes if each.stored_at - each.sent_at > DAY]
+    assert old
+    assert not any(each.may_be_duplicated(started.site.world.now) for each in old)
 
 
 def test_an_earlier_alarm_does_not_excuse_a_silent_loss(monkeypatch):

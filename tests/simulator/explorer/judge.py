@@ -232,6 +232,7 @@ class Judge:
                 write.may_be_lost = False
                 write.offset = offset
                 write.stored_at = self.world.now
+                write.retried_until = min(write.retried_until, self.world.now)
         for write in ledger.writes.values():
             if write not in common:
                 write.missed_at = min(write.missed_at, self.world.now)
@@ -273,7 +274,8 @@ class Judge:
         self._do(Consumer, Consumer.consume, ledger)
         if not ledger.group_may_skip:
             for write in self._due(ledger):
-                if write.serial not in ledger.consumed and not ledger.may_have_been_hidden(write):
+                is_skipped = write.serial not in ledger.consumed
+                if is_skipped and not ledger.may_have_been_hidden(write, self.world.now):
                     yield f"{write} of {ledger.name}"
 
     def _undelivered(self, ledger: Ledger) -> Iterator[str]:

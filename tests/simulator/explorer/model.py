@@ -52,11 +52,12 @@ class Write:
     may_be_lost: bool = False
     offset: int | None = None  # once it was acknowledged or read
     stored_at: float = inf
+    retried_until: float = inf  # its acknowledgement, or the first inspection that found it
     missed_at: float = inf  # when an inspection first found it absent
 
     def may_be_duplicated(self, now: float) -> bool:
         """Return whether its retries have outlasted ``producer.id.expiration.ms``."""
-        return min(self.stored_at, now) - self.sent_at >= PRODUCER_RETENTION
+        return min(self.retried_until, now) - self.sent_at >= PRODUCER_RETENTION
 
     @property
     def may_be_visible(self) -> bool:
@@ -167,14 +168,21 @@ class Ledger:
         self.share_exposures = 0
         self.share_group_may_skip = False
 
-    def may_have_been_hidden(self, write: Write) -> bool:
+    def may_have_been_hidden(self, write: Write, now: float) -> bool:
         """Return whether a consumer may have read a log that had a lost record in its place."""
         if not (self.is_compacted and self.may_have_lost_flushed_records):
             return False
         same_key = (each for each in self.writes.values() if each.key == write.key)
         lost_later = (each for each in same_key if each.may_be_lost and each.serial > write.serial)
-        # A tombstone may have expired before the consumer came.
-        return any(each.serial in self.consumed or each.value is None for each in lost_later)
+        return any(
+            each.serial in self.consumed or self.may_be_expired_tombstone(each, now)
+            for each in lost_later
+        )
+
+    def may_be_expired_tombstone(self, write: Write, now: float) -> bool:
+        """Return whether a write may have deleted its key, and been removed since."""
+        is_old = now - write.sent_at >= self.tombstone_retention
+        return write.value is None and write.may_be_visible and is_old
 
     def may_be_committed_beyond_end(self) -> bool:
         """Return whether a stale commit, as for a deleted namesake, may exceed the log's end."""

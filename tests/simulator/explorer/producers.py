@@ -45,7 +45,7 @@ class _Writer(Process):
         self.world.note(f"{ledger.name}@{first} has {[each.serial for each in writes]}")
         for offset, each in enumerate(writes, first):
             each.offset = offset
-            each.stored_at = self.world.now
+            each.stored_at = each.retried_until = self.world.now
             if ledger.is_open:  # a failure before the successful attempt excuses nothing
                 each.may_be_lost = ledger.exposed_at >= session.attempted_at
         self.site.counts["records acknowledged"] += len(writes)

@@ -81,10 +81,9 @@ def may_be_deleted(ledger: Ledger, write: Write, offset: int, content: Content, 
             continue
         if content.offsets.get(other, -1) > offset:
             return True
-        is_old_tombstone = other.value is None and now - other.sent_at >= ledger.tombstone_retention
         was_gone_before = other.missed_at <= write.sent_at
         may_be_later = other.offset is None or other.offset >= offset
-        if is_old_tombstone and may_be_later and not was_gone_before:
+        if ledger.may_be_expired_tombstone(other, now) and may_be_later and not was_gone_before:
             return True
     return False
 
