@@ -114,10 +114,7 @@ class LogDirectory:
             self.meta = meta.read_meta(fs, path)
             self.was_clean = meta.was_clean_shutdown(fs, path)
             self.last_used_ms = _last_used_ms(fs, path)
-            has_boot_id = fs.exists(os.path.join(path, meta.BOOT))
-            # An interrupted first start leaves meta.properties, but no boot id and no partition.
-            is_unused = not has_boot_id and not any(map(parse_directory, fs.listdir(path)))
-            self.is_replaced = self.meta is None or is_unused
+            self.is_replaced = self.meta is None or _is_unused(fs, path)
             remounted = False
             if mount_id is not None:
                 self._mount = mount_id(path)
@@ -130,7 +127,7 @@ class LogDirectory:
                 has_cache = bool(boot) and noted == boot and not remounted
                 self.lost_unsynced_writes = noted == _LOST or not (self.was_clean or has_cache)
                 self.died_of_bus_error = not self.was_clean and meta.had_bus_error(fs, path)
-                self.may_be_snapshot = not has_boot_id
+                self.may_be_snapshot = not fs.exists(os.path.join(path, meta.BOOT))
         except BaseException:
             self.unlock()
             raise
@@ -493,6 +490,13 @@ class LogDirectory:
         if self._lock is not None:
             self._lock.release()
             self._lock = None
+
+
+def _is_unused(fs: FileSystem, path: str) -> bool:
+    """Return whether no start has finished here. An interrupted one leaves ``meta.properties``."""
+    if any(fs.exists(os.path.join(path, name)) for name in (meta.BOOT, meta.GENERATION)):
+        return False
+    return not any(map(parse_directory, fs.listdir(path)))  # Kafka writes neither file
 
 
 def _last_used_ms(fs: FileSystem, path: str) -> int | None:

@@ -434,6 +434,16 @@ def test_an_interrupted_start_does_not_forget_that_a_disk_is_missing():
     assert "input-0 from offset 0" in dict(node.process.broker.problems)[Kind.RECORDS_LOST]
 
 
+def test_the_offset_of_a_log_that_a_restored_snapshot_lacks_is_lowered():
+    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
+    node = site.nodes[1]
+    node.kill(power=False)
+    node.fs.remove_tree("/third/input-0")
+    node.fs.unlink("/third/.kavka_boot")  # as the manual asks after a restore
+    site.power_on()
+    assert site.run(application.committed("input")) == 0
+
+
 def test_a_share_group_skips_nothing_if_the_truncation_of_its_state_is_interrupted(monkeypatch):
     site = Site(1, 0)
     jobs = prepared(Jobs(site, {}))
