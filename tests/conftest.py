@@ -11,6 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from hypothesis import HealthCheck, settings
 
 from kavka.runtime.loggers import RATE_LIMIT
+from tests.file_order import balanced_order
 from tests.long_parts import PARTS, part_of
 
 LONG_TEST_TIMEOUT = 2 * 60 * 60  # seconds; pyproject.toml has the timeout of all other tests
@@ -107,6 +108,10 @@ def grows_with_long(item: pytest.Item) -> bool:
     return bool(item.get_closest_marker("hypothesis")) or hasattr(item.module, "scaled")
 
 
+def file_of(item: pytest.Item) -> str:
+    return item.nodeid.partition("::")[0]
+
+
 @pytest.hookimpl(trylast=True)  # after Hypothesis has marked its tests
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Select the tests that ``--long`` and ``--part`` ask for, and give the long ones more time."""
@@ -120,6 +125,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             wanted = part is None or (part == part_of(item.nodeid) and grows_with_long(item))
         (selected if wanted else deselected).append(item)
     config.hook.pytest_deselected(items=deselected)
+    if hasattr(config, "workerinput"):  # a serial run keeps the order of its arguments
+        ranks = {name: rank for rank, name in enumerate(balanced_order(map(file_of, selected)))}
+        selected.sort(key=lambda item: ranks[file_of(item)])
     items[:] = selected
 
 

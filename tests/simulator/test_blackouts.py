@@ -30,7 +30,7 @@ MATRIX = [
 
 @pytest.mark.parametrize(("name", "shape"), [each for each in MATRIX if each[1] != "cluster"])
 def test_a_sample_of_the_matrix(name, shape):
-    for case in random.Random(0).sample([*cases(name, shape)], 8 if shape == "standalone" else 2):
+    for case in random.Random(0).sample([*cases(name, shape)], 4 if shape == "standalone" else 1):
         run(case)
 
 

@@ -5,6 +5,7 @@ import pytest
 from kavka.runtime.standing_problems import Kind
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, pass_time, produce, start, state
+from tests.support.scale import others_long
 
 pytestmark = pytest.mark.simulator
 
@@ -26,7 +27,7 @@ def outage(cluster: Cluster, without_power: tuple[int, ...], *, gap: float = 0) 
 
 
 @pytest.mark.parametrize("gap", [0, 8])
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", others_long(0, 1, 2))
 def test_one_broker_reports_a_blackout_also_after_its_restart(seed: int, gap: int) -> None:
     cluster = Cluster(seed=seed)
     produce(cluster, 20)
