@@ -266,6 +266,9 @@ class Model:
                 self._expose_records(ledger, exposure)
             if self.site.is_standalone and ledger.may_be_committed_beyond_end():
                 ledger.position.lower()
+            if self.site.is_standalone:  # an offset for a deleted namesake can exceed the end too
+                late = ledger.late_transactional_offsets
+                late.update(range(max(late, default=0)))
             if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
                 ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
