@@ -250,18 +250,24 @@ class BatchReader:
         """Return the first intact batch after the damaged one at ``position``.
 
         A record's value can hold a valid batch. One that lies within the damaged batch's stated
-        length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it.
+        length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it,
+        or if it starts a run of batches that contradicts the length.
         """
         damaged = stated = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
         doubted = None  # the latest batch whose offset may be too low
+        skipped = None  # the latest batch within the stated length
         for batch in self._valid_batches_after(position, expected):
             previous = batch.base_offset - 1, batch.leader_epoch
             if damaged is not None and previous == (damaged.last_offset, damaged.leader_epoch):
                 return batch
             if damaged is not None and not self._ends_before(damaged, batch.position):
-                continue
+                is_run_checked = _is_next(batch, skipped)
+                if is_run_checked or not self._run_contradicts(damaged, batch):
+                    skipped = batch
+                    continue
+                damaged = None
             is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
             is_vouched = self._leads_up_to(stated, batch)
             if not is_low and not self._has_lost_offset(batch, expected, is_vouched=is_vouched):
@@ -284,6 +290,24 @@ class BatchReader:
         """Return whether a batch's stated length, or else its CRC, ends it by ``position``."""
         size = position - damaged.position
         return size >= damaged.size or self._checksum_ok(damaged._replace(size=size))
+
+    def _run_contradicts(self, damaged: BatchPosition, first: BatchPosition) -> bool:
+        """Return whether the adjacent batches from ``first`` on show a stated length to be wrong.
+
+        Batches inside a value cannot cross their batch's end, nor be the end of the segment.
+        """
+        stated_end = damaged.position + damaged.size
+        known_ends = {self._known_end, self._exact_end} - {damaged.last_offset + 1}
+        has_known_end = False
+        position, expected = first.position, first.base_offset
+        while (batch := self.batch_at(position)) and not self.flaw(batch, expected):
+            position, expected = position + batch.size, batch.last_offset + 1
+            if position >= stated_end:
+                return position > stated_end
+            has_known_end |= expected in known_ends
+        ends_rolled_file = self._is_rolled and position == self._end
+        ends_log = has_known_end and position == self.data_end(position, expected)
+        return ends_rolled_file or ends_log
 
     def _valid_batches_after(self, position: int, expected: int) -> Iterator[BatchPosition]:
         """Yield the batches without a flaw that start at any byte after ``position``."""
