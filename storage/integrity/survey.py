@@ -92,6 +92,17 @@ def _is_above(batch: BatchPosition, previous: BatchPosition | None) -> bool:
     return previous is not None and batch.base_offset > previous.last_offset
 
 
+def _continues(batch: BatchPosition, previous: BatchPosition) -> bool:
+    has_next_offset = batch.base_offset == previous.last_offset + 1
+    return has_next_offset and batch.leader_epoch == previous.leader_epoch
+
+
+def _has_plausible_header(batch: BatchPosition) -> bool:
+    """Return whether a batch has format v2, and no more records than offsets."""
+    header = batch.header
+    return header is not None and 0 <= header.records_count <= header.last_offset_delta + 1
+
+
 class BatchReader:
     """Buffered, verifying reader for the first ``end`` bytes of a log file. Raises OSError.
 
@@ -228,52 +239,82 @@ class BatchReader:
         return ""
 
     def _checksum_ok(self, batch: BatchPosition) -> bool:
-        position, end, header = batch.position, batch.position + batch.size, batch.header
-        if header is None:
-            at = self._need(position, MAGIC_OFFSET)
-            stored = int.from_bytes(self._chunk[at + LOG_OVERHEAD : at + MAGIC_OFFSET], "big")
-            position, crc = position + MAGIC_OFFSET, 0
-        else:
-            stored, position = header.crc, position + CRC_START
-            crc = CRC_OF_FORMAT if header.magic == ENCRYPTED else 0
+        stored, start, crc = self._checksum_fields(batch)
+        return self._extend_crc(batch, crc, start, batch.position + batch.size) == stored
+
+    def _checksum_fields(self, batch: BatchPosition) -> tuple[int, int, int]:
+        """Return a batch's stored CRC, the position from which it applies, and its first value."""
+        position, header = batch.position, batch.header
+        if header is not None:
+            return (
+                header.crc,
+                position + CRC_START,
+                CRC_OF_FORMAT if header.magic == ENCRYPTED else 0,
+            )
+        at = self._need(position, MAGIC_OFFSET)
+        stored = int.from_bytes(self._chunk[at + LOG_OVERHEAD : at + MAGIC_OFFSET], "big")
+        return stored, position + MAGIC_OFFSET, 0
+
+    def _extend_crc(self, batch: BatchPosition, crc: int, position: int, end: int) -> int:
         while position < end:  # in parts, because a damaged length can span the whole segment
             size = end - position if end - position < _LARGEST_READ else _LARGEST_READ
             at = self._need(position, size)
             part = self._chunk[at : at + size]
-            crc, position = (
-                crc32(part, crc) if header is None else crc32c(part, crc),
-                position + size,
-            )
-        return crc == stored
+            crc = crc32(part, crc) if batch.header is None else crc32c(part, crc)
+            position += size
+        return crc
 
     def _next_intact(self, position: int, expected: int) -> BatchPosition | None:
-        """Return the first intact batch after the damaged one at ``position``.
-
-        A record's value can hold a valid batch. One that lies within the damaged batch's stated
-        length therefore counts only if that batch's CRC, or its offsets and epoch, lead up to it,
-        or if it starts a run of batches that contradicts the length.
-        """
+        """Return the first intact batch after the damaged one at ``position``."""
         damaged = stated = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
+        last_byte = position if damaged is None else self._end_of(damaged, expected) - 1
         doubted = None  # the latest batch whose offset may be too low
-        skipped = None  # the latest batch within the stated length
-        for batch in self._valid_batches_after(position, expected):
-            previous = batch.base_offset - 1, batch.leader_epoch
-            if damaged is not None and previous == (damaged.last_offset, damaged.leader_epoch):
+        for batch in self._valid_batches_after(last_byte, expected):
+            if damaged is not None and _continues(batch, damaged):
                 return batch
-            if damaged is not None and not self._ends_before(damaged, batch.position):
-                is_run_checked = _is_next(batch, skipped)
-                if is_run_checked or not self._run_contradicts(damaged, batch):
-                    skipped = batch
-                    continue
-                damaged = None
             is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
             is_vouched = self._leads_up_to(stated, batch)
             if not is_low and not self._has_lost_offset(batch, expected, is_vouched=is_vouched):
                 return batch
             doubted = batch
         return None
+
+    def _end_of(self, damaged: BatchPosition, expected: int) -> int:
+        """Return the position at which a damaged batch ends.
+
+        A record can hold valid batches, so the stated length counts unless there is evidence
+        against it. The batch's CRC, or its offsets and epoch, may lead up to an earlier end.
+        If its header is unusable, it ends at a run of batches that reaches too far to be inside it.
+        """
+        stated_end = damaged.position + damaged.size
+        stored, summed_to, crc = self._checksum_fields(damaged)
+        run_start = run_end = run_end_offset = -1  # of the latest run of adjacent batches
+        for batch in self._valid_batches_after(damaged.position, expected):
+            if batch.position >= stated_end:
+                # Crossing that end is not enough: the zeros after a value can complete a batch.
+                has_run_passed = stated_end < batch.position == run_end
+                return run_start if has_run_passed else stated_end
+            crc = self._extend_crc(damaged, crc, summed_to, batch.position)
+            summed_to = max(summed_to, batch.position)
+            if crc == stored or _continues(batch, damaged):
+                return batch.position
+            is_inside_run = batch.position < run_end
+            if is_inside_run or _has_plausible_header(damaged):
+                continue
+            if batch.position > run_end:
+                run_start = batch.position
+            run_end, run_end_offset = batch.position + batch.size, batch.last_offset + 1
+        if run_end < self.data_end(damaged.position, expected):
+            return stated_end
+        is_cut = run_end_offset < self._end_offset()  # which explains a length beyond the file
+        has_wrong_length = stated_end < run_end == self._end or stated_end > self._end
+        return run_start if has_wrong_length and not is_cut else stated_end
+
+    def _end_offset(self) -> int:
+        """Return the offset that the file is known to reach, or -1."""
+        return self._limit if self._is_rolled else max(self._known_end, self._exact_end)
 
     def _leads_up_to(self, damaged: BatchPosition | None, batch: BatchPosition) -> bool:
         """Return whether a damaged header's length and offsets fit the batch after it."""
@@ -285,29 +326,6 @@ class BatchReader:
         count = 1 if damaged.header is None else damaged.header.records_count
         is_usable = count > 0 and not self._may_be_compacted
         return is_usable and batch.base_offset == damaged.base_offset + count
-
-    def _ends_before(self, damaged: BatchPosition, position: int) -> bool:
-        """Return whether a batch's stated length, or else its CRC, ends it by ``position``."""
-        size = position - damaged.position
-        return size >= damaged.size or self._checksum_ok(damaged._replace(size=size))
-
-    def _run_contradicts(self, damaged: BatchPosition, first: BatchPosition) -> bool:
-        """Return whether the adjacent batches from ``first`` on show a stated length to be wrong.
-
-        Batches inside a value cannot cross their batch's end, nor be the end of the segment.
-        """
-        stated_end = damaged.position + damaged.size
-        known_ends = {self._known_end, self._exact_end} - {damaged.last_offset + 1}
-        has_known_end = False
-        position, expected = first.position, first.base_offset
-        while (batch := self.batch_at(position)) and not self.flaw(batch, expected):
-            position, expected = position + batch.size, batch.last_offset + 1
-            if position >= stated_end:
-                return position > stated_end
-            has_known_end |= expected in known_ends
-        ends_rolled_file = self._is_rolled and position == self._end
-        ends_log = has_known_end and position == self.data_end(position, expected)
-        return ends_rolled_file or ends_log
 
     def _valid_batches_after(self, position: int, expected: int) -> Iterator[BatchPosition]:
         """Yield the batches without a flaw that start at any byte after ``position``."""
@@ -350,10 +368,8 @@ class BatchReader:
         if self._may_be_compacted and not self._follows_zeros(batch, _SECTOR):
             return False  # compaction explains the room, and a value a few zeros
         later = self._valid_batches_after(batch.position + batch.size, expected)
-        if following := next(later, None):
-            end = following.base_offset
-        else:
-            end = self._limit if self._is_rolled else max(self._known_end, self._exact_end)
+        following = next(later, None)
+        end = following.base_offset if following else self._end_offset()
         return _has_room(batch, _OFFSET_MODULI, end)
 
     def _follows_lost_sector(self, batch: BatchPosition, end: int) -> bool:

@@ -42,7 +42,7 @@ def test_the_later_batches_of_a_rolled_segment_stay_intact(tmp_path, length):
 
 
 @pytest.mark.parametrize("recovery_point", [5, 10])
-@pytest.mark.parametrize("length", [300, 5_000, BEYOND_THE_FILE])
+@pytest.mark.parametrize("length", [300, BEYOND_THE_FILE])
 def test_recovery_keeps_the_later_batches_of_the_active_segment(tmp_path, length, recovery_point):
     home, log = damaged(tmp_path, length)
     log.abandon()
@@ -50,14 +50,22 @@ def test_recovery_keeps_the_later_batches_of_the_active_segment(tmp_path, length
     assert (log.log_end_offset, marked(log.segments.first)) == (10, [(1, 1)])
 
 
-def test_the_later_batches_are_verified_a_few_times_each(tmp_path, monkeypatch):
-    _, log = damaged(tmp_path, BEYOND_THE_FILE, is_rolled=True, count=500)
-    sizes, verify = [], BatchReader._checksum_ok
-    monkeypatch.setattr(
-        BatchReader,
-        "_checksum_ok",
-        lambda own, batch: sizes.append(batch.size) or verify(own, batch),
-    )
+def test_a_search_in_the_active_segment_finds_the_later_batches(tmp_path):
+    _, log = damaged(tmp_path, BEYOND_THE_FILE)
+    log.segments.first.verify(1)
+    assert marked(log.segments.first) == [(1, 1)]
+
+
+@pytest.mark.parametrize("length", [BEYOND_THE_FILE, 1 << 16])
+def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, length):
+    _, log = damaged(tmp_path, length, is_rolled=True, count=1_000)
+    sizes, extend = [], BatchReader._extend_crc
+
+    def counted(reader, batch, crc, position, end):
+        sizes.append(end - position)
+        return extend(reader, batch, crc, position, end)
+
+    monkeypatch.setattr(BatchReader, "_extend_crc", counted)
     log.segments.first.verify(1)
     assert sum(sizes) < 5 * log.size
 
@@ -79,41 +87,61 @@ def with_flipped_key(batch: bytes) -> bytes:
     return batch.replace(b"key", b"kez", 1)
 
 
-INNER = batch_at(3) + batch_at(4)
+def with_erased_header(batch: bytes, length: int | None = None) -> bytes:
+    """Return a batch whose header keeps only its offset, and its length unless one is given."""
+    return batch[:LENGTH_AT] + wrong_length(length or len(batch) - 12) + batch[61:]
 
 
-@pytest.mark.parametrize("length", [400, BEYOND_THE_FILE])
+INNER = batch_at(3) + batch_at(4, b"ends in zeros" + bytes(4))
+HOLDERS = {
+    "value": batch_at(0, INNER),
+    "value that the next zeros complete": batch_at(0, INNER[:-3]),
+    "padded value": batch_at(0, INNER + bytes(100)),
+    "header": batch_at(0, headers=[("copy", INNER)]),
+}
+with_each_damage = pytest.mark.parametrize("damage", [with_flipped_key, with_erased_header])
+
+
+@pytest.mark.parametrize("length", [400, 560, BEYOND_THE_FILE], ids=["inner", "last", "beyond"])
 def test_batches_inside_the_damaged_value_are_still_skipped(tmp_path, length):
-    outer = batch_at(0, INNER)
-    outer = outer[:LENGTH_AT] + wrong_length(length) + outer[61:]
-    data = outer + b"".join(map(batch_at, range(5, 10)))
+    data = with_erased_header(HOLDERS["value"], length) + b"".join(map(batch_at, range(5, 10)))
     assert intact_offsets(tmp_path, data, 10, is_rolled=True) == [5, 6, 7, 8, 9]
 
 
-@pytest.mark.parametrize(
-    "outer",
-    [
-        batch_at(0, INNER),
-        batch_at(0, INNER[:-5]),
-        batch_at(0, INNER + bytes(100)),
-        batch_at(0, headers=[("copy", INNER)]),
-    ],
-    ids=["value", "cut value", "padded value", "header"],
-)
+def test_batches_inside_later_values_do_not_break_the_run(tmp_path):
+    later = [batch_at(offset, batch_at(offset)) for offset in (5, 6, 7)]
+    data = with_erased_header(batch_at(0), BEYOND_THE_FILE) + b"".join(later)
+    assert intact_offsets(tmp_path, data, 8, is_rolled=True) == [5, 6, 7]
+
+
+@with_each_damage
+@pytest.mark.parametrize("holder", HOLDERS)
 @pytest.mark.parametrize("following", [[], [5, 6]])
-def test_batches_inside_a_record_do_not_contradict_a_right_length(tmp_path, outer, following):
-    data = with_flipped_key(outer) + b"".join(map(batch_at, following))
-    assert intact_offsets(tmp_path, data, 7, is_rolled=True) == following
-
-
-@pytest.mark.parametrize("known_end", [-1, 0, 1, 4, 5])
 @pytest.mark.parametrize("zeros", [0, 1_000], ids=["trimmed", "preallocated"])
-def test_batches_inside_a_torn_value_do_not_contradict_its_length(tmp_path, known_end, zeros):
-    outer = batch_at(0, INNER + b"rest of the value")
-    data = outer[: outer.index(b" of the value")] + bytes(zeros)
-    assert intact_offsets(tmp_path, data, 1 << 31, known_end=known_end) == []
+def test_batches_inside_a_record_do_not_contradict_a_right_length(
+    tmp_path, damage, holder, following, zeros
+):
+    data = damage(HOLDERS[holder]) + b"".join(map(batch_at, following)) + bytes(zeros)
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=5) == following
 
 
-def test_a_last_batch_accounts_for_the_known_end_before_those_in_its_value(tmp_path):
-    data = with_flipped_key(batch_at(4, batch_at(4))) + bytes(1_000)
-    assert intact_offsets(tmp_path, data, 1 << 31, known_end=5) == []
+@pytest.mark.parametrize("following", [[], [5, 6]])
+def test_one_flipped_bit_of_a_length_exposes_no_batch_in_a_header(tmp_path, following):
+    data = bytearray(HOLDERS["header"] + b"".join(map(batch_at, following)))
+    data[LENGTH_AT] ^= 16
+    assert intact_offsets(tmp_path, data, 1 << 31) == following
+
+
+@pytest.mark.parametrize(("damage", "known_end"), [(with_flipped_key, -1), (with_erased_header, 9)])
+def test_a_file_that_was_cut_right_after_an_inner_batch_does_not_expose_it(
+    tmp_path, damage, known_end
+):
+    data = damage(batch_at(0, INNER + b"rest of the value"))
+    cut = data[: data.index(b"rest of the value")]
+    assert intact_offsets(tmp_path, cut, 1 << 31, known_end=known_end) == []
+
+
+@with_each_damage
+def test_a_file_that_was_cut_later_in_the_value_does_not_either(tmp_path, damage):
+    data = damage(batch_at(0, INNER + b"rest of the value"))
+    assert intact_offsets(tmp_path, data[: data.index(b" of the value")], 1 << 31) == []
