@@ -77,6 +77,12 @@ def test_a_paused_broker_rejoins_after_its_session_expired(
         cluster.create("afterwards")
 
 
+def is_fenced(cluster: Cluster, error: KafkaException) -> bool:
+    """Return whether a broker closed a connection that is older than its registration."""
+    is_disconnected = error.args[0].code() == KafkaError._TRANSPORT
+    return is_disconnected and "has lost its registration since the connection" in cluster.logs()
+
+
 def made(cluster: Cluster, topic: str) -> bool:
     """Create a topic, or return False if the brokers have no ZooKeeper sessions yet."""
     try:
@@ -84,7 +90,7 @@ def made(cluster: Cluster, topic: str) -> bool:
     except KafkaException as rejected:
         # The new controller may be elected before all brokers have registered again.
         early = (KafkaError.NOT_CONTROLLER, KafkaError.INVALID_REPLICATION_FACTOR)
-        assert rejected.args[0].code() in early, rejected
+        assert rejected.args[0].code() in early or is_fenced(cluster, rejected), rejected
         return False
     return True
 
@@ -102,8 +108,10 @@ def test_leaders_serve_during_a_zookeeper_outage_and_the_cluster_recovers(
         writer.progress()
         assert set(cluster.metadata().brokers) == {1, 2, 3}
         own_zookeeper.start()
-        # The controller completes the pending request in its next session.
-        pending["meanwhile"].result()
+        # The request completes, unless the controller reconnects too late to keep its session.
+        if error := pending["meanwhile"].exception():
+            assert is_fenced(cluster, error), error
+            wait_for("the repeated request", partial(made, cluster, "meanwhile"))
         wait_for("the topic", lambda: "meanwhile" in cluster.metadata().topics)
         wait_for("a topic made by brokers with new sessions", partial(made, cluster, "afterwards"))
         cluster.controller().kill()
