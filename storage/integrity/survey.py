@@ -97,10 +97,9 @@ def _continues(batch: BatchPosition, previous: BatchPosition) -> bool:
     return has_next_offset and batch.leader_epoch == previous.leader_epoch
 
 
-def _has_plausible_header(batch: BatchPosition) -> bool:
-    """Return whether a batch has format v2, and no more records than offsets."""
+def _has_impossible_count(batch: BatchPosition) -> bool:
     header = batch.header
-    return header is not None and 0 <= header.records_count <= header.last_offset_delta + 1
+    return header is not None and not 0 <= header.records_count <= header.last_offset_delta + 1
 
 
 class BatchReader:
@@ -290,27 +289,33 @@ class BatchReader:
         """
         stated_end = damaged.position + damaged.size
         stored, summed_to, crc = self._checksum_fields(damaged)
-        run_start = run_end = run_end_offset = -1  # of the latest run of adjacent batches
-        for batch in self._valid_batches_after(damaged.position, expected):
+        has_usable_header = stored != 0 and not _has_impossible_count(damaged)
+        run_start, last = -1, None  # of the latest run of adjacent batches
+        for batch in self._runs_after(damaged.position, expected):
             if batch.position >= stated_end:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
-                has_run_passed = stated_end < batch.position == run_end
+                has_run_passed = batch.position > stated_end and _is_next(batch, last)
                 return run_start if has_run_passed else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             if crc == stored or _continues(batch, damaged):
                 return batch.position
-            is_inside_run = batch.position < run_end
-            if is_inside_run or _has_plausible_header(damaged):
+            is_inside_last = last is not None and batch.position < last.position + last.size
+            if has_usable_header or is_inside_last:
                 continue
-            if batch.position > run_end:
+            if not _is_next(batch, last):
                 run_start = batch.position
-            run_end, run_end_offset = batch.position + batch.size, batch.last_offset + 1
-        if run_end < self.data_end(damaged.position, expected):
-            return stated_end
-        is_cut = run_end_offset < self._end_offset()  # which explains a length beyond the file
-        has_wrong_length = stated_end < run_end == self._end or stated_end > self._end
-        return run_start if has_wrong_length and not is_cut else stated_end
+            last = batch
+        return run_start if last and self._ends_file_elsewhere(last, stated_end) else stated_end
+
+    def _ends_file_elsewhere(self, last: BatchPosition, stated_end: int) -> bool:
+        """Return whether a batch ends the file, so that no other can end at ``stated_end``."""
+        end, end_offset = last.position + last.size, last.last_offset + 1
+        if end_offset < self._end_offset():  # the file may have been cut inside a value
+            return False
+        if stated_end > self._end:
+            return end == self.data_end(end, end_offset)
+        return stated_end < end == self._end
 
     def _end_offset(self) -> int:
         """Return the offset that the file is known to reach, or -1."""
@@ -327,11 +332,26 @@ class BatchReader:
         is_usable = count > 0 and not self._may_be_compacted
         return is_usable and batch.base_offset == damaged.base_offset + count
 
+    def _runs_after(self, position: int, expected: int) -> Iterator[BatchPosition]:
+        """Yield the valid batches after ``position``, searching only the last one of each run.
+
+        Every v2 header has bytes that look like a v1 message of many megabytes, whose CRC is slow
+        to check.
+        """
+        while batch := next(self._valid_batches_after(position, expected), None):
+            while batch and self._is_valid(batch, expected):
+                yield batch
+                position = batch.position
+                batch = self.batch_at(position + batch.size)
+
+    def _is_valid(self, batch: BatchPosition, expected: int) -> bool:
+        return batch.base_offset < self._limit and not self.flaw(batch, expected)
+
     def _valid_batches_after(self, position: int, expected: int) -> Iterator[BatchPosition]:
         """Yield the batches without a flaw that start at any byte after ``position``."""
         for at in self._candidates(position, expected):
             batch = self.batch_at(at)
-            if batch and batch.base_offset < self._limit and not self.flaw(batch, expected):
+            if batch and self._is_valid(batch, expected):
                 yield batch
 
     def _has_lost_offset(self, batch: BatchPosition, expected: int, *, is_vouched: bool) -> bool:

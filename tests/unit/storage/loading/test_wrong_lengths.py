@@ -1,5 +1,8 @@
 """A damaged length that covers later batches, in a header that is too damaged to show its end."""
 
+import struct
+import zlib
+
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
@@ -56,20 +59,6 @@ def test_a_search_in_the_active_segment_finds_the_later_batches(tmp_path):
     assert marked(log.segments.first) == [(1, 1)]
 
 
-@pytest.mark.parametrize("length", [BEYOND_THE_FILE, 1 << 16])
-def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, length):
-    _, log = damaged(tmp_path, length, is_rolled=True, count=1_000)
-    sizes, extend = [], BatchReader._extend_crc
-
-    def counted(reader, batch, crc, position, end):
-        sizes.append(end - position)
-        return extend(reader, batch, crc, position, end)
-
-    monkeypatch.setattr(BatchReader, "_extend_crc", counted)
-    log.segments.first.verify(1)
-    assert sum(sizes) < 5 * log.size
-
-
 def batch_at(offset, value=b"value", headers=()):
     return bytes(build_batch([Record(offset, 1, b"key", value, headers)], base_offset=offset))
 
@@ -106,6 +95,12 @@ with_each_damage = pytest.mark.parametrize("damage", [with_flipped_key, with_era
 def test_batches_inside_the_damaged_value_are_still_skipped(tmp_path, length):
     data = with_erased_header(HOLDERS["value"], length) + b"".join(map(batch_at, range(5, 10)))
     assert intact_offsets(tmp_path, data, 10, is_rolled=True) == [5, 6, 7, 8, 9]
+
+
+def test_garbage_that_keeps_the_message_format_is_no_usable_header(tmp_path):
+    first = batch_at(0)
+    garbage = first[:LENGTH_AT] + b"\x7a" * 8 + b"\x02" + b"\x11" * 40 + b"\x7a" * 4 + first[61:]
+    assert intact_offsets(tmp_path, garbage + batch_at(1), 2, is_rolled=True) == [1]
 
 
 def test_batches_inside_later_values_do_not_break_the_run(tmp_path):
@@ -145,3 +140,34 @@ def test_a_file_that_was_cut_right_after_an_inner_batch_does_not_expose_it(
 def test_a_file_that_was_cut_later_in_the_value_does_not_either(tmp_path, damage):
     data = damage(batch_at(0, INNER + b"rest of the value"))
     assert intact_offsets(tmp_path, data[: data.index(b" of the value")], 1 << 31) == []
+
+
+@pytest.mark.parametrize("fault", ["flipped length", "cut"])
+def test_an_old_message_with_an_intact_header_does_not_expose_its_value(tmp_path, fault):
+    rest = b"rest" if fault == "cut" else b""
+    body = struct.pack(">bbqii", 1, 0, 1, -1, len(INNER + rest)) + INNER + rest
+    data = bytearray(struct.pack(">qiI", 0, len(body) + 4, zlib.crc32(body)) + body)
+    if fault == "cut":
+        del data[-len(rest) :]
+    else:
+        data[LENGTH_AT] ^= 16
+    assert intact_offsets(tmp_path, data, 1 << 31) == []
+
+
+@pytest.mark.parametrize("length", [BEYOND_THE_FILE, 500_000])
+def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, length):
+    # From its byte 21 on, a header with this timestamp looks like an old message of 128 KB.
+    timestamp = 1 << 33
+    records = [Record(offset, timestamp, None, b"v" * 500) for offset in range(2)]
+    batches = [bytes(build_batch(records, base_offset=0))] * 500
+    batches = [(2 * index).to_bytes(8, "big") + each[8:] for index, each in enumerate(batches)]
+    data = with_erased_header(batches[0], length) + b"".join(batches[1:])
+    sizes, extend = [], BatchReader._extend_crc
+
+    def counted(reader, batch, crc, position, end):
+        sizes.append(end - position)
+        return extend(reader, batch, crc, position, end)
+
+    monkeypatch.setattr(BatchReader, "_extend_crc", counted)
+    assert intact_offsets(tmp_path, data, 1 << 31) == [*range(2, 1_000, 2)]
+    assert sum(sizes) < 5 * len(data)
