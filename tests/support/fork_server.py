@@ -22,6 +22,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 from collections.abc import Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
@@ -182,8 +183,7 @@ def _supervise(channel: int, *files: int) -> NoReturn:
                 _replace(sys.modules[module], name, f"kavka_{secrets.token_hex(32)}")
         if argv[0] == "kavka" and _CONSOLE_SERVER_FD in numbers:
             _fork_consoles_from(socket.socket(fileno=_CONSOLE_SERVER_FD))
-        runpy.run_module(argv[0], run_name="__main__")
-        sys.exit()
+        _run_and_exit(argv[0])
     for each in files:
         os.close(each)
     with contextlib.suppress(ConnectionError):  # the broker of a console may have been killed
@@ -191,6 +191,23 @@ def _supervise(channel: int, *files: int) -> NoReturn:
         _, status = os.waitpid(child, 0)
         os.write(channel, b"%d\n" % os.waitstatus_to_exitcode(status))
     os._exit(0)
+
+
+def _run_and_exit(module: str) -> NoReturn:
+    """Run a module, and exit without freeing its objects, which would copy the server's memory."""
+    status = 0
+    try:
+        runpy.run_module(module, run_name="__main__")
+    except SystemExit as ending:
+        if not isinstance(ending.code, int | None):
+            raise
+        status = ending.code or 0
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):  # its reader is gone, or it is closed
+            stream.flush()
+    os._exit(status)
 
 
 def _renumber(files: Sequence[int], numbers: Sequence[int]) -> None:
@@ -233,7 +250,7 @@ def _load_broker() -> None:
     import_module("kavka.broker.server")
     import_module("kavka.cli.commands.serve")
     import_module("kazoo.client")
-    parts = ("cluster", "groups", "handlers", "statistics", "transactions")
+    parts = ("cluster", "groups", "handlers", "share", "statistics", "transactions")
     _import_all("kavka.protocol", "kavka.replication", *(f"kavka.broker.{each}" for each in parts))
     assert "kavka.broker.console_host.child" not in sys.modules, "its secret would be shared"
 
