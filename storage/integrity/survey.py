@@ -27,6 +27,7 @@ BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
+_OFFSET_SIZE: Final = 8  # bytes, at the start of a batch
 _OFFSET_MODULI: Final = tuple(256**kept for kept in range(8))  # by the bytes that an offset keeps
 _HOLE_MARGIN: Final = 1 << 16  # the part of a reported hole that is read nevertheless
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
@@ -268,9 +269,12 @@ class BatchReader:
         damaged = stated = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
-        last_byte = position if damaged is None else self._end_of(damaged, expected) - 1
+        if damaged is None:
+            end = self._end_by_length(position, expected)
+        else:
+            end = self._end_of(damaged, expected)
         doubted = None  # the latest batch whose offset may be too low
-        for batch in self._valid_batches_after(last_byte, expected):
+        for batch in self._valid_batches_after(end - 1, expected):
             if damaged is not None and _continues(batch, damaged):
                 return batch
             is_low = _is_next(batch, doubted) and not _is_above(batch, doubted)
@@ -280,12 +284,25 @@ class BatchReader:
             doubted = batch
         return None
 
+    def _end_by_length(self, position: int, expected: int) -> int:
+        """Return the end of a batch with an invalid header, or else its earliest possible end.
+
+        Its length counts only if it leads to a valid batch, or to the end of the file.
+        """
+        at = self._need(position, LOG_OVERHEAD)
+        length = int.from_bytes(self._chunk[at + _OFFSET_SIZE : at + LOG_OVERHEAD], "big")
+        end = position + LOG_OVERHEAD + length
+        after = self.batch_at(end)
+        is_boundary = self._is_valid(after, expected) if after else end == self._end
+        return end if is_boundary else position + 1
+
     def _end_of(self, damaged: BatchPosition, expected: int) -> int:
         """Return the position at which a damaged batch ends.
 
         A record can hold valid batches, so the stated length counts unless there is evidence
-        against it. The batch's CRC, or its offsets and epoch, may lead up to an earlier end.
-        If its header is unusable, it ends at a run of batches that reaches too far to be inside it.
+        against it. The batch's CRC may match at an earlier end, or the next offset may follow a
+        header that is unusable. Otherwise the batch ends at a run of adjacent batches that reaches
+        too far to be inside it.
         """
         stated_end = damaged.position + damaged.size
         stored, summed_to, crc = self._checksum_fields(damaged)
@@ -298,14 +315,15 @@ class BatchReader:
                 return run_start if has_run_passed else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
-            if crc == stored or _continues(batch, damaged):
+            is_continuation = _continues(batch, damaged)
+            if crc == stored or (is_continuation and not has_usable_header):
                 return batch.position
             is_inside_last = last is not None and batch.position < last.position + last.size
-            if has_usable_header or is_inside_last:
-                continue
-            if not _is_next(batch, last):
-                run_start = batch.position
-            last = batch
+            may_follow_damage = is_continuation or not has_usable_header
+            if _is_next(batch, last):
+                last = batch
+            elif may_follow_damage and not is_inside_last:
+                run_start, last = batch.position, batch
         return run_start if last and self._ends_file_elsewhere(last, stated_end) else stated_end
 
     def _ends_file_elsewhere(self, last: BatchPosition, stated_end: int) -> bool:

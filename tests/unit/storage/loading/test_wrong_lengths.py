@@ -171,3 +171,23 @@ def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, leng
     monkeypatch.setattr(BatchReader, "_extend_crc", counted)
     assert intact_offsets(tmp_path, data, 1 << 31) == [*range(2, 1_000, 2)]
     assert sum(sizes) < 5 * len(data)
+
+
+@pytest.mark.parametrize("following", [[], [5, 6]])
+@pytest.mark.parametrize("flipped", [0, 16, 30], ids=["offset", "magic", "timestamp"])
+def test_a_right_length_hides_inner_batches_whatever_else_is_flipped(tmp_path, flipped, following):
+    data = bytearray(batch_at(0, batch_at(1) + INNER) + b"".join(map(batch_at, following)))
+    data[flipped] ^= 0x80
+    assert intact_offsets(tmp_path, data, 7, is_rolled=True) == following
+
+
+def test_an_inner_batch_with_the_next_offset_is_not_exposed_by_a_cut(tmp_path):
+    data = batch_at(0, batch_at(1) + b"rest of the value")
+    assert intact_offsets(tmp_path, data[:-5], 2, is_rolled=True) == []
+
+
+@pytest.mark.parametrize("length", [200, BEYOND_THE_FILE])
+def test_the_next_offset_starts_a_run_after_a_wrong_length_and_a_wrong_key(tmp_path, length):
+    data = bytearray(with_flipped_key(b"".join(map(batch_at, range(6)))))
+    data[LENGTH_AT : LENGTH_AT + 4] = length.to_bytes(4, "big")
+    assert intact_offsets(tmp_path, data, 6, is_rolled=True) == [1, 2, 3, 4, 5]
