@@ -287,13 +287,15 @@ class BatchReader:
     def _end_by_length(self, position: int, expected: int) -> int:
         """Return the end of a batch with an invalid header, or else its earliest possible end.
 
-        Its length counts only if it leads to a valid batch, or to the end of the file.
+        Its length counts only if it leads to a valid batch, or to the end of the data.
         """
         at = self._need(position, LOG_OVERHEAD)
         length = int.from_bytes(self._chunk[at + _OFFSET_SIZE : at + LOG_OVERHEAD], "big")
         end = position + LOG_OVERHEAD + length
         after = self.batch_at(end)
-        is_boundary = self._is_valid(after, expected) if after else end == self._end
+        data_end = self.data_end(position, expected)
+        ends_data = data_end <= end <= data_end + _SECTOR  # a batch can end in zeros
+        is_boundary = self._is_valid(after, expected) if after else ends_data
         return end if is_boundary else position + 1
 
     def _end_of(self, damaged: BatchPosition, expected: int) -> int:
@@ -301,12 +303,13 @@ class BatchReader:
 
         A record can hold valid batches, so the stated length counts unless there is evidence
         against it. The batch's CRC may match at an earlier end, or the next offset may follow a
-        header that is unusable. Otherwise the batch ends at a run of adjacent batches that reaches
+        header that is erased. Otherwise the batch ends at a run of adjacent batches that reaches
         too far to be inside it.
         """
         stated_end = damaged.position + damaged.size
         stored, summed_to, crc = self._checksum_fields(damaged)
-        has_usable_header = stored != 0 and not _has_impossible_count(damaged)
+        is_erased = stored == 0
+        has_usable_header = not is_erased and not _has_impossible_count(damaged)
         run_start, last = -1, None  # of the latest run of adjacent batches
         for batch in self._runs_after(damaged.position, expected):
             if batch.position >= stated_end:
@@ -316,7 +319,7 @@ class BatchReader:
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
-            if crc == stored or (is_continuation and not has_usable_header):
+            if crc == stored or (is_continuation and is_erased):
                 return batch.position
             is_inside_last = last is not None and batch.position < last.position + last.size
             may_follow_damage = is_continuation or not has_usable_header

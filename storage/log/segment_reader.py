@@ -233,6 +233,7 @@ class SegmentReader(SegmentFile):
                 start = ahead.position + ahead.size
                 continue
             stop = self.size if ahead is None else ahead.position
+            batch = None
             try:
                 for batch in scan(self._fs, self.file(), start, stop):
                     start += batch.size
@@ -240,11 +241,18 @@ class SegmentReader(SegmentFile):
                         return
                     yield batch
             except (KafkaError, OSError):
+                if batch is not None and self._proves_damaged(batch):
+                    start = batch.position  # its length may have led astray
                 if self.damage is known:
                     entry = self.offset_index.first_at_or_after(start)
                     self.verify(self.offset_limit if entry is None else entry.offset)
                 if self.damage is known:
                     raise
+
+    def _proves_damaged(self, batch: BatchPosition) -> bool:
+        """Verify a batch, and return whether it is damaged."""
+        self.verify(batch.base_offset)
+        return any(0 <= batch.position - each.position < each.size for each in self.damage)
 
     def batches_from(self, offset: int) -> Iterator[BatchPosition]:
         """Iterate over the undamaged batches, from the one with ``offset`` or an earlier one."""

@@ -1,5 +1,6 @@
 """A damaged length that covers later batches, in a header that is too damaged to show its end."""
 
+import os
 import struct
 import zlib
 
@@ -191,3 +192,46 @@ def test_the_next_offset_starts_a_run_after_a_wrong_length_and_a_wrong_key(tmp_p
     data = bytearray(with_flipped_key(b"".join(map(batch_at, range(6)))))
     data[LENGTH_AT : LENGTH_AT + 4] = length.to_bytes(4, "big")
     assert intact_offsets(tmp_path, data, 6, is_rolled=True) == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("flipped", [0, 16, 57], ids=["offset", "magic", "record count"])
+def test_the_last_batch_before_preallocated_space_hides_its_inner_batches(tmp_path, flipped):
+    data = bytearray(batch_at(0, batch_at(1) + INNER) + bytes(10_000))
+    data[flipped] ^= 0x80
+    assert intact_offsets(tmp_path, data, 1 << 31) == []
+
+
+@pytest.mark.parametrize("zeros", [11, 12, 13])
+def test_a_few_preallocated_zeros_are_no_length(tmp_path, zeros):
+    home = PartitionDir(str(tmp_path / "orders-0"))
+    log = home.open()
+    append(log, "v")
+    log.abandon()
+    os.truncate(log.segments.first.path, log.size + zeros)
+    loaded = home.open(clean=False)
+    assert (loaded.log_end_offset, loaded.lost_tail) == (1, None)
+    assert not [*tmp_path.glob("*/truncated-*")]
+
+
+def test_a_log_loads_although_a_wrong_length_precedes_its_savepoint(tmp_path):
+    home = PartitionDir(str(tmp_path / "orders-0"))
+    log = home.open()
+    for _ in range(3):
+        append(log, "v")
+    size, path = log.size // 3, log.segments.first.path
+    log.close()
+    os.truncate(path, 3 * size + 500)
+    change(path, LENGTH_AT, (size - 12 + 4).to_bytes(4, "big"))
+    log = home.open(clean=False, recovery_point=3)
+    assert (log.log_end_offset, marked(log.segments.first)) == (3, [(0, 0)])
+
+
+@pytest.mark.parametrize("excess", [4, 20_000], ids=["into the next batch", "past index entries"])
+def test_a_walk_through_the_headers_returns_to_the_end_of_the_damage(tmp_path, excess):
+    log = PartitionDir(str(tmp_path / "orders-0")).open()
+    for _ in range(50):
+        append(log, "v" * 1_000)
+    segment, size = log.segments.first, log.size // 50
+    change(segment.path, size + LENGTH_AT, (size - 12 + excess).to_bytes(4, "big"))
+    assert [each.base_offset for each in segment.batches(skip_damage=True)] == [*range(50)]
+    assert marked(segment) == [(1, 1)]
