@@ -137,12 +137,18 @@ class Check:
             findings = json.loads(done.stdout or "[]")
             remarks = [each for each in findings if not (each["good"] and each["conclusive"])]
             for each in remarks:
-                if site.has_killed and each["detail"].startswith("Broker crashed"):
-                    continue  # this advice outlasts the step
+                if self._is_due(each["detail"]):
+                    continue
                 verdict = "fails" if each["conclusive"] else "advises"
                 yield f"{verdict}: {each['step']} {each['subject']}: {each['detail']}"
             if done.returncode and not any(each["conclusive"] for each in remarks):
                 yield f"exits with {done.returncode}: {done.stderr}"
+
+    def _is_due(self, advice: str) -> bool:
+        """Return whether a step has given cause for advice, which outlasts that step."""
+        if advice.startswith("Records may have been lost"):
+            return self._site.has_only_copy_lost_power
+        return self._site.has_killed and advice.startswith("Broker crashed")
 
     def _alarming_lines(self) -> Iterator[Violation]:
         for path in self._site.log_files:

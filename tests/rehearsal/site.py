@@ -116,6 +116,7 @@ class Site(ABC):
         self.is_interruption_due = False
         self.was_interrupted = False
         self.has_killed = False  # in any step so far
+        self.has_only_copy_lost_power = False  # likewise
         self._resumable_seconds = 1.0
         self.damaged_file: Path | None = None  # the segment that a step has damaged on purpose
 

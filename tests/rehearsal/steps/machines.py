@@ -36,6 +36,7 @@ def crash(site, load):
     """Kill the controller's machine. At its start, it must assume a power loss."""
     controller = site.metadata().controller_id
     machine = next(each for each in site.machines if controller in each.broker_ids)
+    site.has_only_copy_lost_power |= standalone(site)
     site.is_interruption_due = True
     site.stop(machine)
     for disk in machine.disks:
