@@ -27,7 +27,6 @@ BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
-_OFFSET_SIZE: Final = 8  # bytes, at the start of a batch
 _OFFSET_MODULI: Final = tuple(256**kept for kept in range(8))  # by the bytes that an offset keeps
 _HOLE_MARGIN: Final = 1 << 16  # the part of a reported hole that is read nevertheless
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
@@ -287,16 +286,17 @@ class BatchReader:
     def _end_by_length(self, position: int, expected: int) -> int:
         """Return the end of a batch with an invalid header, or else its earliest possible end.
 
-        Its length counts only if it leads to a valid batch, or to the end of the data.
+        Its length counts only if it leads to a valid batch or the file's end, or if the CRC fits.
         """
-        at = self._need(position, LOG_OVERHEAD)
-        length = int.from_bytes(self._chunk[at + _OFFSET_SIZE : at + LOG_OVERHEAD], "big")
-        end = position + LOG_OVERHEAD + length
+        at = self._need(position, HEADER_SIZE)
+        header = bytearray(self._chunk[at : at + HEADER_SIZE])
+        header[MAGIC_OFFSET] = 2  # no CRC covers it, so it may be what is damaged
+        batch = parse_batch(bytes(header), 0, position)
+        if batch is None or (end := position + batch.size) > self._end:
+            return position + 1
         after = self.batch_at(end)
-        data_end = self.data_end(position, expected)
-        ends_data = data_end <= end <= data_end + _SECTOR  # a batch can end in zeros
-        is_boundary = self._is_valid(after, expected) if after else ends_data
-        return end if is_boundary else position + 1
+        is_boundary = self._is_valid(after, expected) if after else end == self._end
+        return end if is_boundary or self._checksum_ok(batch) else position + 1
 
     def _end_of(self, damaged: BatchPosition, expected: int) -> int:
         """Return the position at which a damaged batch ends.

@@ -235,3 +235,19 @@ def test_a_walk_through_the_headers_returns_to_the_end_of_the_damage(tmp_path, e
     change(segment.path, size + LENGTH_AT, (size - 12 + excess).to_bytes(4, "big"))
     assert [each.base_offset for each in segment.batches(skip_damage=True)] == [*range(50)]
     assert marked(segment) == [(1, 1)]
+
+
+@pytest.mark.parametrize("zeros", [0, 10_000], ids=["trimmed", "preallocated"])
+@pytest.mark.parametrize("flipped", [0, 16], ids=["offset", "magic"])
+def test_a_last_batch_that_ends_in_zeros_hides_its_inner_batches(tmp_path, flipped, zeros):
+    data = bytearray(batch_at(0, INNER + bytes(600)) + bytes(zeros))
+    data[flipped] ^= 0x80
+    assert intact_offsets(tmp_path, data, 1 << 31) == []
+
+
+@pytest.mark.parametrize("zeros", [0, 10_000], ids=["trimmed", "preallocated"])
+def test_a_wrong_length_in_an_invalid_header_hides_no_batch(tmp_path, zeros):
+    data = bytearray(b"".join(map(batch_at, range(5))) + bytes(zeros))
+    data[16] ^= 0x80
+    data[LENGTH_AT + 2] ^= 2  # it now ends shortly after the last batch
+    assert intact_offsets(tmp_path, data, 1 << 31) == [1, 2, 3, 4]
