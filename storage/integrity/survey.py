@@ -268,10 +268,7 @@ class BatchReader:
         damaged = stated = self._header_at(position)
         if damaged is not None and not expected <= damaged.base_offset < self._limit:
             damaged = None
-        if damaged is None:
-            end = self._end_by_length(position, expected)
-        else:
-            end = self._end_of(damaged, expected)
+        end = self._end_of(damaged, expected) if damaged else self._end_by_checksum(position)
         doubted = None  # the latest batch whose offset may be too low
         for batch in self._valid_batches_after(end - 1, expected):
             if damaged is not None and _continues(batch, damaged):
@@ -283,20 +280,18 @@ class BatchReader:
             doubted = batch
         return None
 
-    def _end_by_length(self, position: int, expected: int) -> int:
-        """Return the end of a batch with an invalid header, or else its earliest possible end.
+    def _end_by_checksum(self, position: int) -> int:
+        """Return the end of a v2 batch whose CRC fits despite a wrong offset or magic byte.
 
-        Its length counts only if it leads to a valid batch or the file's end, or if the CRC fits.
+        For any other bytes, return the earliest possible end.
         """
         at = self._need(position, HEADER_SIZE)
         header = bytearray(self._chunk[at : at + HEADER_SIZE])
-        header[MAGIC_OFFSET] = 2  # no CRC covers it, so it may be what is damaged
+        header[MAGIC_OFFSET] = 2
         batch = parse_batch(bytes(header), 0, position)
-        if batch is None or (end := position + batch.size) > self._end:
-            return position + 1
-        after = self.batch_at(end)
-        is_boundary = self._is_valid(after, expected) if after else end == self._end
-        return end if is_boundary or self._checksum_ok(batch) else position + 1
+        if batch and position + batch.size <= self._end and self._checksum_ok(batch):
+            return position + batch.size
+        return position + 1
 
     def _end_of(self, damaged: BatchPosition, expected: int) -> int:
         """Return the position at which a damaged batch ends.

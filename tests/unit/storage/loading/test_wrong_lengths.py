@@ -251,3 +251,10 @@ def test_a_wrong_length_in_an_invalid_header_hides_no_batch(tmp_path, zeros):
     data[16] ^= 0x80
     data[LENGTH_AT + 2] ^= 2  # it now ends shortly after the last batch
     assert intact_offsets(tmp_path, data, 1 << 31) == [1, 2, 3, 4]
+
+
+def test_garbage_whose_length_leads_to_a_later_batch_hides_none(tmp_path):
+    size = len(batch_at(0))
+    data = bytearray(b"".join(map(batch_at, range(5))))
+    data[LENGTH_AT:size] = (4 * size - 12).to_bytes(4, "big").ljust(size - LENGTH_AT, b"\x7a")
+    assert intact_offsets(tmp_path, data, 5, is_rolled=True) == [1, 2, 3, 4]
