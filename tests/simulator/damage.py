@@ -25,6 +25,14 @@ def segment_files(node: Node, tp: TopicPartition) -> list[Inode]:
     return [names[name] for name in sorted(names) if name.endswith(".log")]
 
 
+def sync_segments(node: Node, tp: TopicPartition) -> None:
+    """Let a running replica's records survive a power loss."""
+    for file in segment_files(node, tp):
+        file.sync()
+    for path in (home := node.log(tp).directory), os.path.dirname(home):
+        node.fs.sync_dir(path)
+
+
 def batches_in(file: Inode) -> list[BatchPosition]:
     data, at, found = file.content() + bytes(100), 0, []
     while (batch := parse_batch(data, at, at)) and (at := at + batch.size) <= file.size:
@@ -64,10 +72,7 @@ class Damager:
             victim.fs._find(f"{directory.path}/{HIGH_WATERMARKS}").sync()
         for tp in simulation.tps:
             for node in self.nodes.values():  # or a power loss could take the intact copies
-                for file in segment_files(node, tp):
-                    file.sync()
-                for path in (home := node.log(tp).directory), os.path.dirname(home):
-                    node.fs.sync_dir(path)
+                sync_segments(node, tp)
             end = victim.log(tp).high_watermark
             simulation.nemesis.join(self._damage_soon(victim, tp, end))
 

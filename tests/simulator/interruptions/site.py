@@ -1,13 +1,12 @@
 """A simulated cluster whose brokers have names, and the faults that can strike them."""
 
 import asyncio
-import os
 
 from kavka.broker.security.acl import nodes as acl_nodes
 from kavka.broker.security.acl.model import PatternType, Resource, ResourcePattern
 from tests.simulator.agreement import stored_partitions
 from tests.simulator.cluster import Cluster
-from tests.simulator.damage import segment_files
+from tests.simulator.damage import sync_segments
 from tests.support import secured
 
 TOPIC = "x"
@@ -24,13 +23,6 @@ _SETTINGS = {
     "replica.lag.time.max.ms": "10000",
     "replica.fetch.wait.max.ms": "1500",
 }
-
-
-def _write_back(node, log):
-    for file in segment_files(node, log.topic_partition):
-        file.sync()
-    for path in log.directory, os.path.dirname(log.directory):
-        node.fs.sync_dir(path)
 
 
 class Site(Cluster):
@@ -82,8 +74,8 @@ class Site(Cluster):
         if "inter.broker.protocol.version" in node.settings:
             for tp, stored in stored_partitions(self.zookeeper).items():
                 running = [each for each in stored.replicas if self.nodes[each].is_up]
-                if running == [node.broker_id] and (log := node.log(tp)):
-                    _write_back(node, log)
+                if running == [node.broker_id] and node.log(tp):
+                    sync_segments(node, tp)
         node.kill(power=True)
         node.start()
 

@@ -10,6 +10,7 @@ from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.salvage.damaged_log import DamagedLog
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.recovery_support import change
+from tests.unit.storage.survey_support import batch_at, intact_offsets
 
 
 def damaged(tmp_path, zeroed: int, following: int, rolled=False) -> tuple[PartitionDir, int]:
@@ -148,18 +149,9 @@ def test_further_damage_does_not_confirm_a_partly_zeroed_offset(tmp_path, next_z
     assert [each.base_offset for each in intact] == [*range(302, 302 + following)]
 
 
-def batch_at(offset, value=b"value"):
-    return bytes(build_batch([Record(offset, 1, b"key", value)], base_offset=offset))
-
-
 def surveyed(tmp_path, data, limit, **facts):
     """Return the offsets of a rolled segment's intact batches."""
-    path, fs = tmp_path / "segment", FileSystem()
-    path.write_bytes(data)
-    file = fs.open(str(path))
-    found = [*BatchReader(fs, file, len(data), limit, is_rolled=True, **facts).survey(0, 0)]
-    file.close()
-    return [each.base_offset for each in found if not isinstance(each, Damage)]
+    return intact_offsets(tmp_path, data, limit, is_rolled=True, **facts)
 
 
 @pytest.mark.parametrize("offsets", [[3], [3, 260]])

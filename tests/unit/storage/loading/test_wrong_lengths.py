@@ -7,10 +7,10 @@ import zlib
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.storage.fs import FileSystem
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.survey import BatchReader
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.recovery_support import change
+from tests.unit.storage.survey_support import batch_at, intact_offsets
 
 LENGTH_AT = 8
 BEYOND_THE_FILE = 1 << 28
@@ -58,19 +58,6 @@ def test_a_search_in_the_active_segment_finds_the_later_batches(tmp_path):
     _, log = damaged(tmp_path, BEYOND_THE_FILE)
     log.segments.first.verify(1)
     assert marked(log.segments.first) == [(1, 1)]
-
-
-def batch_at(offset, value=b"value", headers=()):
-    return bytes(build_batch([Record(offset, 1, b"key", value, headers)], base_offset=offset))
-
-
-def intact_offsets(tmp_path, data, limit, **facts):
-    path, fs = tmp_path / "segment", FileSystem()
-    path.write_bytes(data)
-    file = fs.open(str(path))
-    found = [*BatchReader(fs, file, len(data), limit, **facts).survey(0, 0)]
-    file.close()
-    return [each.base_offset for each in found if not isinstance(each, Damage)]
 
 
 def with_flipped_key(batch: bytes) -> bytes:
