@@ -283,15 +283,17 @@ class BatchReader:
     def _end_by_checksum(self, position: int) -> int:
         """Return the end of a v2 batch whose CRC fits despite a wrong offset or magic byte.
 
-        For any other bytes, return the earliest possible end.
+        For any other bytes, return the earliest possible end. That includes an encrypted batch,
+        whose records cannot be taken for batches.
         """
         at = self._need(position, HEADER_SIZE)
         header = bytearray(self._chunk[at : at + HEADER_SIZE])
         header[MAGIC_OFFSET] = 2
         batch = parse_batch(bytes(header), 0, position)
-        if batch and position + batch.size <= self._end and self._checksum_ok(batch):
-            return position + batch.size
-        return position + 1
+        if batch is None or _has_impossible_count(batch):  # spares summing a length of garbage
+            return position + 1
+        end = position + batch.size
+        return end if end <= self._end and self._checksum_ok(batch) else position + 1
 
     def _end_of(self, damaged: BatchPosition, expected: int) -> int:
         """Return the position at which a damaged batch ends.
@@ -322,16 +324,23 @@ class BatchReader:
                 last = batch
             elif may_follow_damage and not is_inside_last:
                 run_start, last = batch.position, batch
-        return run_start if last and self._ends_file_elsewhere(last, stated_end) else stated_end
+        if last is None:
+            return stated_end
+        if stated_end > self._end or (has_usable_header and self._has_offsets_after(damaged)):
+            return run_start if self._ends_data(last) else stated_end
+        # Without such evidence, any zeros after the run may be the rest of the damaged batch.
+        is_end_inside_run = stated_end < last.position + last.size == self._end
+        return run_start if is_end_inside_run and self._ends_data(last) else stated_end
 
-    def _ends_file_elsewhere(self, last: BatchPosition, stated_end: int) -> bool:
-        """Return whether a batch ends the file, so that no other can end at ``stated_end``."""
+    def _has_offsets_after(self, batch: BatchPosition) -> bool:
+        """Return whether the file is known to hold later offsets than a batch."""
+        return not self._may_be_compacted and batch.last_offset + 1 < self._end_offset()
+
+    def _ends_data(self, last: BatchPosition) -> bool:
+        """Return whether only zeros follow a batch, and no offset is known to be missing."""
         end, end_offset = last.position + last.size, last.last_offset + 1
-        if end_offset < self._end_offset():  # the file may have been cut inside a value
-            return False
-        if stated_end > self._end:
-            return end == self.data_end(end, end_offset)
-        return stated_end < end == self._end
+        is_complete = end_offset >= self._end_offset()  # or the file was cut inside a value
+        return is_complete and end == self.data_end(end, end_offset)
 
     def _end_offset(self) -> int:
         """Return the offset that the file is known to reach, or -1."""

@@ -142,14 +142,9 @@ def test_an_old_message_with_an_intact_header_does_not_expose_its_value(tmp_path
     assert intact_offsets(tmp_path, data, 1 << 31) == []
 
 
-@pytest.mark.parametrize("length", [BEYOND_THE_FILE, 500_000])
-def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, length):
-    # From its byte 21 on, a header with this timestamp looks like an old message of 128 KB.
-    timestamp = 1 << 33
-    records = [Record(offset, timestamp, None, b"v" * 500) for offset in range(2)]
-    batches = [bytes(build_batch(records, base_offset=0))] * 500
-    batches = [(2 * index).to_bytes(8, "big") + each[8:] for index, each in enumerate(batches)]
-    data = with_erased_header(batches[0], length) + b"".join(batches[1:])
+@pytest.fixture
+def summed(monkeypatch) -> list[int]:
+    """Return the sizes of the ranges whose CRC a survey computes from now on."""
     sizes, extend = [], BatchReader._extend_crc
 
     def counted(reader, batch, crc, position, end):
@@ -157,8 +152,26 @@ def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, monkeypatch, leng
         return extend(reader, batch, crc, position, end)
 
     monkeypatch.setattr(BatchReader, "_extend_crc", counted)
+    return sizes
+
+
+@pytest.mark.parametrize("length", [BEYOND_THE_FILE, 500_000])
+def test_the_later_bytes_are_summed_a_few_times_each(tmp_path, summed, length):
+    # From its byte 21 on, a header with this timestamp looks like an old message of 128 KB.
+    timestamp = 1 << 33
+    records = [Record(offset, timestamp, None, b"v" * 500) for offset in range(2)]
+    batches = [bytes(build_batch(records, base_offset=0))] * 500
+    batches = [(2 * index).to_bytes(8, "big") + each[8:] for index, each in enumerate(batches)]
+    data = with_erased_header(batches[0], length) + b"".join(batches[1:])
     assert intact_offsets(tmp_path, data, 1 << 31) == [*range(2, 1_000, 2)]
-    assert sum(sizes) < 5 * len(data)
+    assert sum(summed) < 5 * len(data)
+
+
+def test_the_length_in_a_header_of_garbage_is_not_summed(tmp_path, summed):
+    data = bytearray(b"".join(map(batch_at, range(100))))
+    data[:61] = b"\xaa" * LENGTH_AT + (len(data) - 100).to_bytes(4, "big") + b"\xaa" * 49
+    assert intact_offsets(tmp_path, data, 100, is_rolled=True) == [*range(1, 100)]
+    assert max(summed) < len(batch_at(0))
 
 
 @pytest.mark.parametrize("following", [[], [5, 6]])
@@ -245,3 +258,30 @@ def test_garbage_whose_length_leads_to_a_later_batch_hides_none(tmp_path):
     data = bytearray(b"".join(map(batch_at, range(5))))
     data[LENGTH_AT:size] = (4 * size - 12).to_bytes(4, "big").ljust(size - LENGTH_AT, b"\x7a")
     assert intact_offsets(tmp_path, data, 5, is_rolled=True) == [1, 2, 3, 4]
+
+
+@pytest.mark.parametrize("recovery_point", [2, 6])
+def test_a_stale_header_that_reaches_into_preallocated_space_hides_no_batch(
+    tmp_path, recovery_point
+):
+    before, home = (PartitionDir(str(tmp_path / name)) for name in ("before-0", "orders-0"))
+    earlier, log = before.open(), home.open()
+    append(earlier, "a longer value" * 500)
+    for _ in range(6):
+        append(log, "v" * 500)
+    path = log.segments.first.path
+    log.abandon()
+    os.truncate(path, 1 << 16)
+    change(path, 0, earlier.segments.first.pread(512, 0))
+    log = home.open(clean=False, recovery_point=recovery_point)
+    assert (log.log_end_offset, marked(log.segments.first)) == (6, [(0, 0)])
+
+
+@pytest.mark.parametrize(
+    "facts",
+    [{"known_end": 1}, {"known_end": 3}, {"known_end": 2, "may_be_compacted": True}],
+    ids=["no offset follows", "it ends too early", "compaction explains the gap"],
+)
+def test_an_inner_batch_with_the_next_offset_needs_a_known_end_that_it_explains(tmp_path, facts):
+    data = with_flipped_key(batch_at(0, batch_at(1))) + bytes(1_000)
+    assert intact_offsets(tmp_path, data, 1 << 31, **facts) == []
