@@ -334,7 +334,8 @@ class BatchReader:
 
     def _has_offsets_after(self, batch: BatchPosition) -> bool:
         """Return whether the file is known to hold later offsets than a batch."""
-        return not self._may_be_compacted and batch.last_offset + 1 < self._end_offset()
+        may_end_in_gap = self._is_rolled or self._may_be_compacted
+        return not may_end_in_gap and batch.last_offset + 1 < self._end_offset()
 
     def _ends_data(self, last: BatchPosition) -> bool:
         """Return whether only zeros follow a batch, and no offset is known to be missing."""

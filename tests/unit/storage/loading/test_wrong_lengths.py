@@ -9,6 +9,7 @@ import pytest
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.integrity.survey import BatchReader
 from tests.support.logs import PartitionDir, append
+from tests.unit.storage.cleaner_support import Cleaning, put
 from tests.unit.storage.recovery_support import change
 from tests.unit.storage.survey_support import batch_at, intact_offsets
 
@@ -285,3 +286,19 @@ def test_a_stale_header_that_reaches_into_preallocated_space_hides_no_batch(
 def test_an_inner_batch_with_the_next_offset_needs_a_known_end_that_it_explains(tmp_path, facts):
     data = with_flipped_key(batch_at(0, batch_at(1))) + bytes(1_000)
     assert intact_offsets(tmp_path, data, 1 << 31, **facts) == []
+
+
+def test_an_inner_batch_does_not_fill_the_gap_that_the_cleaner_has_just_left(tmp_path):
+    home = PartitionDir(str(tmp_path / "orders-0"), segment_bytes=1000, cleanup_policy=("compact",))
+    cleaning = Cleaning(home)
+    log = cleaning.log
+    inner = build_batch([Record(1, 1, b"key", b"inner")], base_offset=1, leader_epoch=0)
+    put(log, (b"outer", bytes(inner)))
+    for value in (b"old" * 200, b"new" * 300):
+        put(log, (b"replaced", value))
+        log.roll()
+    assert cleaning.clean()
+    segment = log.segments.first
+    change(segment.path, segment.pread(segment.size, 0).index(b"outer"), b"O")
+    segment.verify(0)
+    assert marked(segment) == [(0, 1)]
