@@ -79,8 +79,8 @@ def test_writes_continue_and_an_interruption_leaves_nothing(zookeeper, tmp_path,
                 assert "in progress" in kavka(broker, f"{REPLICATE} 2 --all").stderr
                 write(1)
                 assert "insync.replicas=2" in kavka(broker, "topics --describe --topic big").stdout
-                report = kavka(broker, "doctor").stdout
-                assert "big-0" in report and "fewer in-sync replicas than min" not in report
+                doctor = kavka(broker, "doctor")  # a healthy move is no finding
+                assert doctor.returncode == 0 and "big-0" not in doctor.stdout
             finally:
                 command.send_signal(number)
         assert command.returncode > 0
