@@ -83,11 +83,11 @@ REMOTE = {
     f"listeners advertise SASL_SSL --address 1={PUBLIC}:9093": "",
     "listeners public --off": "",
     "tasks list": "admin",
+    "doctor -g billing --console": "no active consumers",
 }
 """Command lines in the order in which they succeed, each with a part of its output."""
 
 REJECTED = {
-    "doctor -g billing --console": "no active consumers",
     "cluster unregister --id 1": "running",
     "transactions abort -t pay -p 0 --start-offset 0": "open transaction",
     "tasks wait none": "tasks list --context prod.properties",
