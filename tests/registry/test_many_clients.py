@@ -25,12 +25,14 @@ REQUEST = (
 async def run_clients(port, count, tls=None):
     """Run clients that never retry and stay connected. Return the number of their connections."""
     writers = []
+    # The server paces handshakes, so on a busy machine the last ones exceed asyncio's 60 seconds.
+    secure = {"ssl": tls, "ssl_handshake_timeout": 600} if tls else {}
 
     async def client():
         is_open = False
         for _ in range(REQUESTS):
             if not is_open:
-                reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=tls)
+                reader, writer = await asyncio.open_connection("127.0.0.1", port, **secure)
                 writers.append(writer)
             writer.write(REQUEST)
             head = (await reader.readuntil(b"\r\n\r\n")).lower()
