@@ -70,6 +70,8 @@ class Drill:
         self.notifications = notifications
         self.browser = Browser(cluster[1].console)
         self.is_timed = False
+        # The ISR alarm is evaluated only once a minute, and a past crash stands for ten.
+        self.lingering = {"in-sync-set-shrinks", "broker-crashed"}
 
     def api(self, method: str, path: str, body: object = None):
         response = self.browser.send(method, f"/api/v1{path}", body)
@@ -118,9 +120,7 @@ class Drill:
         _poll("a healthy cluster", lambda: self.api("GET", "/health")["state"] == "ok")
 
         def only_lag_alarms() -> bool:
-            # The ISR alarm is evaluated only once a minute, and a past crash stands for ten.
-            lingering = {"in-sync-set-shrinks", "broker-crashed"}
-            return {rule for rule, *_ in self.evaluate()} - lingering == {*_LAG_RULES}
+            return {rule for rule, *_ in self.evaluate()} - self.lingering == {*_LAG_RULES}
 
         _poll("the alarms to clear", only_lag_alarms)
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kavka.client.diagnostics import group
 from tests.cluster.outage_drill import GROUPS, TOTAL_LAG, Drill, page_paths, running_drill
 from tests.support import secured
 from tests.support.broker_process import free_port, running_broker, wait_for
@@ -50,6 +51,11 @@ def drill(shared: Drill) -> Iterator[Drill]:
     assert not cleared & {"total-lag", "group-lag"}
 
 
+def observed(path: str) -> float:
+    """Return the seconds for which a page may deliberately observe the cluster."""
+    return group.SECONDS if path.endswith("/diagnosis") else 0.0
+
+
 def check_outage(
     drill: Drill, cause: str, *alarms: tuple[str, ...], may_clear: Collection[str] = ()
 ) -> tuple[str, str]:
@@ -68,7 +74,7 @@ def check_outage(
         assert page.status in (200, 303, 404) or is_lost, (path, page.text)
         assert not is_lost or re.search(r"Broker \d|no leader", page.text), (path, page.text)
     if drill.is_timed:
-        seconds, path = max((page.seconds, path) for path, page in pages.items())
+        seconds, path = max((page.seconds - observed(path), path) for path, page in pages.items())
         print(f"\n{cause}: the slowest of {len(pages)} pages is {path}, {seconds:.2f} s")
         assert seconds < PAGE_SECONDS_MAX, path
     status, output = drill.doctor()
@@ -183,6 +189,7 @@ def test_a_failed_log_directory_is_named(drill: Drill) -> None:
     finally:
         broker.kill()
         away.rename(disk)
+        drill.lingering.add("records-lost")  # the disk has the only replica of single-2
 
 
 @pytest.mark.long
