@@ -307,12 +307,15 @@ class BatchReader:
         stored, summed_to, crc = self._checksum_fields(damaged)
         is_erased = stored == 0
         has_usable_header = not is_erased and not _has_impossible_count(damaged)
+        must_be_followed = has_usable_header and self._has_offsets_after(damaged)
         run_start, last = -1, None  # of the latest run of adjacent batches
         for batch in self._runs_after(damaged.position, expected):
             if batch.position >= stated_end:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
-                has_run_passed = batch.position > stated_end and _is_next(batch, last)
-                return run_start if has_run_passed else stated_end
+                if batch.position > stated_end and _is_next(batch, last):
+                    return run_start
+                is_run_needed = must_be_followed and batch.base_offset > self._end_offset()
+                return run_start if is_run_needed and self._is_complete(last) else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
@@ -326,7 +329,9 @@ class BatchReader:
                 run_start, last = batch.position, batch
         if last is None:
             return stated_end
-        if stated_end > self._end or (has_usable_header and self._has_offsets_after(damaged)):
+        if must_be_followed:  # the run has the known offsets, so a torn tail may follow it
+            return run_start if self._is_complete(last) else stated_end
+        if stated_end > self._end:
             return run_start if self._ends_data(last) else stated_end
         # Without such evidence, any zeros after the run may be the rest of the damaged batch.
         is_end_inside_run = stated_end < last.position + last.size == self._end
@@ -337,11 +342,15 @@ class BatchReader:
         may_end_in_gap = self._is_rolled or self._may_be_compacted
         return not may_end_in_gap and batch.last_offset + 1 < self._end_offset()
 
+    def _is_complete(self, last: BatchPosition | None) -> bool:
+        """Return whether a run that ends with ``last`` has the file's last known offset."""
+        return last is not None and last.last_offset + 1 >= self._end_offset()
+
     def _ends_data(self, last: BatchPosition) -> bool:
         """Return whether only zeros follow a batch, and no offset is known to be missing."""
         end, end_offset = last.position + last.size, last.last_offset + 1
-        is_complete = end_offset >= self._end_offset()  # or the file was cut inside a value
-        return is_complete and end == self.data_end(end, end_offset)
+        # An incomplete run may be in a value, inside which the file was cut.
+        return self._is_complete(last) and end == self.data_end(end, end_offset)
 
     def _end_offset(self) -> int:
         """Return the offset that the file is known to reach, or -1."""

@@ -261,19 +261,34 @@ def test_garbage_whose_length_leads_to_a_later_batch_hides_none(tmp_path):
     assert intact_offsets(tmp_path, data, 5, is_rolled=True) == [1, 2, 3, 4]
 
 
+def log_with_stale_header(tmp_path, count: int) -> tuple[PartitionDir, str, int]:
+    """Return a crashed log whose first header spans 12 batches, its file and a batch's size."""
+    before, home = (PartitionDir(str(tmp_path / name)) for name in ("before-0", "orders-0"))
+    earlier, log = before.open(), home.open()
+    append(earlier, "a longer value" * 500)
+    for _ in range(count):
+        append(log, "v" * 500)
+    path, size = log.segments.first.path, log.segments.first.size // count
+    log.abandon()
+    os.truncate(path, 1 << 16)
+    change(path, 0, earlier.segments.first.pread(512, 0))
+    return home, path, size
+
+
 @pytest.mark.parametrize("recovery_point", [2, 6])
 def test_a_stale_header_that_reaches_into_preallocated_space_hides_no_batch(
     tmp_path, recovery_point
 ):
-    before, home = (PartitionDir(str(tmp_path / name)) for name in ("before-0", "orders-0"))
-    earlier, log = before.open(), home.open()
-    append(earlier, "a longer value" * 500)
-    for _ in range(6):
-        append(log, "v" * 500)
-    path = log.segments.first.path
-    log.abandon()
-    os.truncate(path, 1 << 16)
-    change(path, 0, earlier.segments.first.pread(512, 0))
+    home, _, _ = log_with_stale_header(tmp_path, 6)
+    log = home.open(clean=False, recovery_point=recovery_point)
+    assert (log.log_end_offset, marked(log.segments.first)) == (6, [(0, 0)])
+
+
+@pytest.mark.parametrize("recovery_point", [2, 6])
+@pytest.mark.parametrize("count", [7, 20], ids=["torn batch", "intact batches after a hole"])
+def test_a_stale_header_hides_no_batch_before_a_torn_tail(tmp_path, count, recovery_point):
+    home, path, size = log_with_stale_header(tmp_path, count)
+    change(path, 6 * size + 100, bytes(9 * size))
     log = home.open(clean=False, recovery_point=recovery_point)
     assert (log.log_end_offset, marked(log.segments.first)) == (6, [(0, 0)])
 
