@@ -27,6 +27,7 @@ BAD_CHECKSUM: Final = "the checksum of a batch does not match"
 _FIRST_READ: Final = 1 << 13  # bytes; doubles with each read, because most surveys are short
 _LARGEST_READ: Final = 1 << 20
 _SECTOR: Final = 512
+_OFFSET_SIZE: Final = 8
 _OFFSET_MODULI: Final = tuple(256**kept for kept in range(8))  # by the bytes that an offset keeps
 _HOLE_MARGIN: Final = 1 << 16  # the part of a reported hole that is read nevertheless
 _UNREADABLE_PAGES_MAX: Final = 16  # in one read; with more, the disk has failed
@@ -314,8 +315,9 @@ class BatchReader:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
                 if batch.position > stated_end and _is_next(batch, last):
                     return run_start
-                is_run_needed = must_be_followed and batch.base_offset > self._end_offset()
-                return run_start if is_run_needed and self._is_complete(last) else stated_end
+                follows_hole = _is_above(batch, last) and batch.base_offset > self._end_offset()
+                is_run_needed = must_be_followed and follows_hole
+                return run_start if is_run_needed and self._ends_log(last) else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
@@ -329,8 +331,8 @@ class BatchReader:
                 run_start, last = batch.position, batch
         if last is None:
             return stated_end
-        if must_be_followed:  # the run has the known offsets, so a torn tail may follow it
-            return run_start if self._is_complete(last) else stated_end
+        if must_be_followed:
+            return run_start if self._ends_log(last) else stated_end
         if stated_end > self._end:
             return run_start if self._ends_data(last) else stated_end
         # Without such evidence, any zeros after the run may be the rest of the damaged batch.
@@ -342,15 +344,20 @@ class BatchReader:
         may_end_in_gap = self._is_rolled or self._may_be_compacted
         return not may_end_in_gap and batch.last_offset + 1 < self._end_offset()
 
-    def _is_complete(self, last: BatchPosition | None) -> bool:
-        """Return whether a run that ends with ``last`` has the file's last known offset."""
-        return last is not None and last.last_offset + 1 >= self._end_offset()
+    def _ends_log(self, last: BatchPosition | None) -> bool:
+        """Return whether only zeros or a torn tail follow a batch, and no known offset."""
+        if last is None or last.last_offset + 1 < self._end_offset():
+            return False
+        at = self._need(last.position + last.size, _OFFSET_SIZE)
+        following = int.from_bytes(self._chunk[at : at + _OFFSET_SIZE], "big")
+        may_be_torn = following in (0, last.last_offset + 1)  # unwritten, or the next batch
+        return may_be_torn or self._ends_data(last)
 
     def _ends_data(self, last: BatchPosition) -> bool:
         """Return whether only zeros follow a batch, and no offset is known to be missing."""
         end, end_offset = last.position + last.size, last.last_offset + 1
-        # An incomplete run may be in a value, inside which the file was cut.
-        return self._is_complete(last) and end == self.data_end(end, end_offset)
+        is_complete = end_offset >= self._end_offset()  # or the file was cut inside a value
+        return is_complete and end == self.data_end(end, end_offset)
 
     def _end_offset(self) -> int:
         """Return the offset that the file is known to reach, or -1."""

@@ -286,9 +286,10 @@ def test_a_stale_header_that_reaches_into_preallocated_space_hides_no_batch(
 
 @pytest.mark.parametrize("recovery_point", [2, 6])
 @pytest.mark.parametrize("count", [7, 20], ids=["torn batch", "intact batches after a hole"])
-def test_a_stale_header_hides_no_batch_before_a_torn_tail(tmp_path, count, recovery_point):
+@pytest.mark.parametrize("written", [0, 100])
+def test_a_stale_header_hides_no_batch_before_a_torn_tail(tmp_path, written, count, recovery_point):
     home, path, size = log_with_stale_header(tmp_path, count)
-    change(path, 6 * size + 100, bytes(9 * size))
+    change(path, 6 * size + written, bytes(9 * size))
     log = home.open(clean=False, recovery_point=recovery_point)
     assert (log.log_end_offset, marked(log.segments.first)) == (6, [(0, 0)])
 
@@ -317,3 +318,17 @@ def test_an_inner_batch_does_not_fill_the_gap_that_the_cleaner_has_just_left(tmp
     change(segment.path, segment.pread(segment.size, 0).index(b"outer"), b"O")
     segment.verify(0)
     assert marked(segment) == [(0, 1)]
+
+
+def test_inner_batches_do_not_replace_intact_ones_beyond_the_known_end(tmp_path):
+    inner = b"".join(map(batch_at, range(1, 6)))
+    data = bytearray(batch_at(0, inner + bytes(100)))
+    data += bytes(200)  # in place of offsets 1 and 2
+    data += b"".join(map(batch_at, range(3, 8)))
+    data = with_flipped_key(bytes(data))
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=2) == [*range(3, 8)]
+
+
+def test_the_rest_of_a_value_does_not_count_as_a_torn_tail(tmp_path):
+    data = batch_at(0, batch_at(1) + b"the rest of a long value")[:-5]
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=2) == []
