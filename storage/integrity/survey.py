@@ -315,9 +315,8 @@ class BatchReader:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
                 if batch.position > stated_end and _is_next(batch, last):
                     return run_start
-                follows_hole = _is_above(batch, last) and batch.base_offset > self._end_offset()
-                is_run_needed = must_be_followed and follows_hole
-                return run_start if is_run_needed and self._ends_log(last) else stated_end
+                is_run_needed = must_be_followed and _is_above(batch, last)
+                return run_start if is_run_needed and self._may_continue(last) else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
@@ -332,7 +331,7 @@ class BatchReader:
         if last is None:
             return stated_end
         if must_be_followed:
-            return run_start if self._ends_log(last) else stated_end
+            return run_start if self._may_continue(last) else stated_end
         if stated_end > self._end:
             return run_start if self._ends_data(last) else stated_end
         # Without such evidence, any zeros after the run may be the rest of the damaged batch.
@@ -344,14 +343,15 @@ class BatchReader:
         may_end_in_gap = self._is_rolled or self._may_be_compacted
         return not may_end_in_gap and batch.last_offset + 1 < self._end_offset()
 
-    def _ends_log(self, last: BatchPosition | None) -> bool:
-        """Return whether only zeros or a torn tail follow a batch, and no known offset."""
-        if last is None or last.last_offset + 1 < self._end_offset():
+    def _may_continue(self, last: BatchPosition | None) -> bool:
+        """Return whether the next offset follows a batch, or may have before a crash tore it."""
+        if last is None:
             return False
-        at = self._need(last.position + last.size, _OFFSET_SIZE)
-        following = int.from_bytes(self._chunk[at : at + _OFFSET_SIZE], "big")
-        may_be_torn = following in (0, last.last_offset + 1)  # unwritten, or the next batch
-        return may_be_torn or self._ends_data(last)
+        end = last.position + last.size
+        at = self._need(end, _OFFSET_SIZE)
+        found = self._chunk[at : at + min(_OFFSET_SIZE, self._end - end)]
+        wanted = (last.last_offset + 1).to_bytes(_OFFSET_SIZE, "big")
+        return all(byte in (0, right) for byte, right in zip(found, wanted, strict=False))
 
     def _ends_data(self, last: BatchPosition) -> bool:
         """Return whether only zeros follow a batch, and no offset is known to be missing."""

@@ -296,10 +296,12 @@ def test_a_stale_header_hides_no_batch_before_a_torn_tail(tmp_path, written, cou
 
 @pytest.mark.parametrize(
     "facts",
-    [{"known_end": 1}, {"known_end": 3}, {"known_end": 2, "may_be_compacted": True}],
-    ids=["no offset follows", "it ends too early", "compaction explains the gap"],
+    [{"known_end": 1}, {"known_end": 2, "may_be_compacted": True}],
+    ids=["no offset follows", "compaction explains the gap"],
 )
-def test_an_inner_batch_with_the_next_offset_needs_a_known_end_that_it_explains(tmp_path, facts):
+def test_an_inner_batch_with_the_next_offset_needs_evidence_that_this_offset_exists(
+    tmp_path, facts
+):
     data = with_flipped_key(batch_at(0, batch_at(1))) + bytes(1_000)
     assert intact_offsets(tmp_path, data, 1 << 31, **facts) == []
 
@@ -332,3 +334,26 @@ def test_inner_batches_do_not_replace_intact_ones_beyond_the_known_end(tmp_path)
 def test_the_rest_of_a_value_does_not_count_as_a_torn_tail(tmp_path):
     data = batch_at(0, batch_at(1) + b"the rest of a long value")[:-5]
     assert intact_offsets(tmp_path, data, 1 << 31, known_end=2) == []
+
+
+def with_stale_header(offsets: range, size: int) -> bytes:
+    """Return batches, of which the first has a wrong CRC and claims to have ``size`` bytes."""
+    data = bytearray(with_flipped_key(b"".join(map(batch_at, offsets))))
+    data[LENGTH_AT : LENGTH_AT + 4] = (size - 12).to_bytes(4, "big")
+    return bytes(data)
+
+
+def test_a_stale_length_that_ends_between_two_batches_hides_none(tmp_path):
+    data = with_stale_header(range(6), 3 * len(batch_at(0)))
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=6) == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("rest", [b"", bytes(3_000)], ids=["cut", "preallocated"])
+def test_a_torn_tail_may_begin_inside_an_offset(tmp_path, rest):
+    data = with_stale_header(range(300), 300 * len(batch_at(0)) + 500) + batch_at(300)[:7] + rest
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=300) == [*range(1, 300)]
+
+
+def test_a_stale_header_hides_no_batch_if_the_torn_tail_had_known_offsets(tmp_path):
+    data = with_stale_header(range(3), 2_000) + batch_at(3)[:30] + bytes(3_000)
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=5) == [1, 2]
