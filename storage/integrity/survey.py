@@ -311,23 +311,29 @@ class BatchReader:
         must_be_followed = has_usable_header and self._has_offsets_after(damaged)
         run_start, last = -1, None  # of the latest run of adjacent batches
         for batch in self._runs_after(damaged.position, expected):
+            is_inside_last = last is not None and batch.position < last.position + last.size
+            if must_be_followed and is_inside_last and batch.position > stated_end:
+                continue
             if batch.position >= stated_end:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
                 if batch.position > stated_end and _is_next(batch, last):
                     return run_start
-                is_run_needed = must_be_followed and _is_above(batch, last)
+                is_later = batch.base_offset > damaged.base_offset
+                contradicts_run = is_later and not _is_above(batch, last)
+                is_run_needed = must_be_followed and not contradicts_run
                 return run_start if is_run_needed and self._may_continue(last) else stated_end
             crc = self._extend_crc(damaged, crc, summed_to, batch.position)
             summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
             if crc == stored or (is_continuation and is_erased):
                 return batch.position
-            is_inside_last = last is not None and batch.position < last.position + last.size
             may_follow_damage = is_continuation or not has_usable_header
             if _is_next(batch, last):
                 last = batch
             elif may_follow_damage and not is_inside_last:
-                run_start, last = batch.position, batch
+                is_in_torn_tail = must_be_followed and self._may_continue(last)
+                if not is_in_torn_tail:
+                    run_start, last = batch.position, batch
         if last is None:
             return stated_end
         if must_be_followed:

@@ -9,11 +9,15 @@ def batch_at(offset, value=b"value", headers=()):
     return bytes(build_batch([Record(offset, 1, b"key", value, headers)], base_offset=offset))
 
 
-def intact_offsets(tmp_path, data, limit, **facts):
-    """Return the offsets of the batches that a survey of ``data`` finds intact."""
+def intact_batches(tmp_path, data, limit, **facts):
+    """Return the batches that a survey of ``data`` finds intact."""
     path, fs = tmp_path / "segment", FileSystem()
     path.write_bytes(data)
     file = fs.open(str(path))
     found = [*BatchReader(fs, file, len(data), limit, **facts).survey(0, 0)]
     file.close()
-    return [each.base_offset for each in found if not isinstance(each, Damage)]
+    return [each for each in found if not isinstance(each, Damage)]
+
+
+def intact_offsets(tmp_path, data, limit, **facts):
+    return [each.base_offset for each in intact_batches(tmp_path, data, limit, **facts)]

@@ -11,7 +11,7 @@ from kavka.storage.integrity.survey import BatchReader
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.cleaner_support import Cleaning, put
 from tests.unit.storage.recovery_support import change
-from tests.unit.storage.survey_support import batch_at, intact_offsets
+from tests.unit.storage.survey_support import batch_at, intact_batches, intact_offsets
 
 LENGTH_AT = 8
 BEYOND_THE_FILE = 1 << 28
@@ -357,3 +357,25 @@ def test_a_torn_tail_may_begin_inside_an_offset(tmp_path, rest):
 def test_a_stale_header_hides_no_batch_if_the_torn_tail_had_known_offsets(tmp_path):
     data = with_stale_header(range(3), 2_000) + batch_at(3)[:30] + bytes(3_000)
     assert intact_offsets(tmp_path, data, 1 << 31, known_end=5) == [1, 2]
+
+
+def first_intact_position(tmp_path, data: bytes) -> int | None:
+    """Return where a survey first finds an intact batch, in a log that has two known offsets."""
+    found = intact_batches(tmp_path, data, 1 << 31, known_end=2)
+    return found[0].position if found else None
+
+
+def test_a_batch_inside_the_torn_tail_does_not_replace_the_real_one(tmp_path):
+    torn = batch_at(2, batch_at(1) + batch_at(2) + bytes(40) + b"the rest of the value")[:-10]
+    data = with_stale_header(range(2), 2_000) + torn
+    assert first_intact_position(tmp_path, data) == len(batch_at(0))
+
+
+def test_a_stale_length_that_ends_inside_a_batch_does_not_expose_its_value(tmp_path):
+    data = with_stale_header(range(1), 100) + batch_at(1, batch_at(1) + b"the rest of the value")
+    assert first_intact_position(tmp_path, data) == len(batch_at(0))
+
+
+def test_an_unwritten_offset_in_the_torn_tail_does_not_contradict_the_run(tmp_path):
+    data = with_stale_header(range(2), 200) + bytes(300) + batch_at(0) + batch_at(4)
+    assert first_intact_position(tmp_path, data) == len(batch_at(0))
