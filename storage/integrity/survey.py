@@ -318,7 +318,7 @@ class BatchReader:
                 # Crossing that end is not enough: the zeros after a value can complete a batch.
                 if batch.position > stated_end and _is_next(batch, last):
                     return run_start
-                is_later = batch.base_offset > damaged.base_offset
+                is_later = batch.base_offset > expected  # a crash can zero an offset
                 contradicts_run = is_later and not _is_above(batch, last)
                 is_run_needed = must_be_followed and not contradicts_run
                 return run_start if is_run_needed and self._may_continue(last) else stated_end

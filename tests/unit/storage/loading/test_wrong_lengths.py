@@ -379,3 +379,9 @@ def test_a_stale_length_that_ends_inside_a_batch_does_not_expose_its_value(tmp_p
 def test_an_unwritten_offset_in_the_torn_tail_does_not_contradict_the_run(tmp_path):
     data = with_stale_header(range(2), 200) + bytes(300) + batch_at(0) + batch_at(4)
     assert first_intact_position(tmp_path, data) == len(batch_at(0))
+
+
+def test_a_raised_offset_does_not_let_an_inner_batch_replace_the_next_ones(tmp_path):
+    holder = with_flipped_key(batch_at(4, batch_at(5) + bytes(40)))  # its offset was 0
+    data = holder + b"".join(map(batch_at, range(1, 4)))
+    assert intact_offsets(tmp_path, data, 1 << 31, known_end=8) == [1, 2, 3]
