@@ -34,6 +34,11 @@ class BatchPosition(NamedTuple):
     header: BatchHeader | None  # None for message formats v0 and v1
 
     @property
+    def end(self) -> int:
+        """Position after the batch, according to its length."""
+        return self.position + self.size
+
+    @property
     def leader_epoch(self) -> int:
         """Epoch of the leader that wrote the batch; -1 for message formats v0 and v1."""
         return -1 if self.header is None else self.header.leader_epoch

@@ -86,7 +86,19 @@ def _has_room(batch: BatchPosition, moduli: tuple[int, ...], end: int) -> bool:
 
 
 def _is_next(batch: BatchPosition, previous: BatchPosition | None) -> bool:
-    return previous is not None and batch.position == previous.position + previous.size
+    return previous is not None and batch.position == previous.end
+
+
+def _is_inside(batch: BatchPosition, previous: BatchPosition | None) -> bool:
+    return previous is not None and batch.position < previous.end
+
+
+def _has_crossed(damaged: BatchPosition, last: BatchPosition | None, batch: BatchPosition) -> bool:
+    """Return whether ``batch`` continues a run whose ``last`` batch crosses a damaged one's end.
+
+    Crossing that end alone is not enough: the zeros after a value can complete a batch.
+    """
+    return batch.position > damaged.end and _is_next(batch, last)
 
 
 def _is_above(batch: BatchPosition, previous: BatchPosition | None) -> bool:
@@ -214,9 +226,7 @@ class BatchReader:
         has_gap = batch.base_offset > expected
         if has_gap and batch.last_offset >= self._limit:
             return f"offset {batch.last_offset} is too large for the segment"
-        if (has_gap or batch.leader_epoch != epoch) and (
-            after := self.batch_at(batch.position + batch.size)
-        ):
+        if (has_gap or batch.leader_epoch != epoch) and (after := self.batch_at(batch.end)):
             lowest_last = expected + batch.last_offset - batch.base_offset
             if lowest_last < after.base_offset <= batch.last_offset:
                 return f"offset {batch.base_offset} is out of order"
@@ -234,13 +244,13 @@ class BatchReader:
         exceeds_exact_end = lowest_end <= self._exact_end <= batch.last_offset
         # Compaction may have removed the batch that a known end followed.
         is_shifted = exceeds_exact_end or (fits_known_end and not self._may_be_compacted)
-        if is_shifted and self.batch_at(batch.position + batch.size) is None:
+        if is_shifted and self.batch_at(batch.end) is None:
             return f"offset {batch.last_offset} is beyond the end of the log"
         return ""
 
     def _checksum_ok(self, batch: BatchPosition) -> bool:
         stored, start, crc = self._checksum_fields(batch)
-        return self._extend_crc(batch, crc, start, batch.position + batch.size) == stored
+        return self._extend_crc(batch, crc, start, batch.end) == stored
 
     def _checksum_fields(self, batch: BatchPosition) -> tuple[int, int, int]:
         """Return a batch's stored CRC, the position from which it applies, and its first value."""
@@ -300,49 +310,74 @@ class BatchReader:
         """Return the position at which a damaged batch ends.
 
         A record can hold valid batches, so the stated length counts unless there is evidence
-        against it. The batch's CRC may match at an earlier end, or the next offset may follow a
-        header that is erased. Otherwise the batch ends at a run of adjacent batches that reaches
-        too far to be inside it.
+        against it. The batch's CRC may match at an earlier end, or a run of adjacent batches may
+        cross the stated end and continue. What else counts depends on whether the file is known
+        to hold later offsets.
         """
-        stated_end = damaged.position + damaged.size
-        stored, summed_to, crc = self._checksum_fields(damaged)
-        is_erased = stored == 0
+        is_erased = self._checksum_fields(damaged)[0] == 0
         has_usable_header = not is_erased and not _has_impossible_count(damaged)
-        must_be_followed = has_usable_header and self._has_offsets_after(damaged)
+        if has_usable_header and self._has_offsets_after(damaged):
+            return self._end_of_followed(damaged, expected)
         run_start, last = -1, None  # of the latest run of adjacent batches
-        for batch in self._runs_after(damaged.position, expected):
-            is_inside_last = last is not None and batch.position < last.position + last.size
-            if must_be_followed and is_inside_last and batch.position > stated_end:
-                continue
-            if batch.position >= stated_end:
-                # Crossing that end is not enough: the zeros after a value can complete a batch.
-                if batch.position > stated_end and _is_next(batch, last):
-                    return run_start
-                is_later = batch.base_offset > expected  # a crash can zero an offset
-                contradicts_run = is_later and not _is_above(batch, last)
-                is_run_needed = must_be_followed and not contradicts_run
-                return run_start if is_run_needed and self._may_continue(last) else stated_end
-            crc = self._extend_crc(damaged, crc, summed_to, batch.position)
-            summed_to = max(summed_to, batch.position)
+        for batch, is_crc_match in self._possible_ends(damaged, expected):
+            if batch.position >= damaged.end:
+                return run_start if _has_crossed(damaged, last, batch) else damaged.end
             is_continuation = _continues(batch, damaged)
-            if crc == stored or (is_continuation and is_erased):
+            if is_crc_match or (is_continuation and is_erased):
                 return batch.position
             may_follow_damage = is_continuation or not has_usable_header
             if _is_next(batch, last):
                 last = batch
-            elif may_follow_damage and not is_inside_last:
-                is_in_torn_tail = must_be_followed and self._may_continue(last)
+            elif may_follow_damage and not _is_inside(batch, last):
+                run_start, last = batch.position, batch
+        is_run_real = last is not None and self._ends_file(damaged, last)
+        return run_start if is_run_real else damaged.end
+
+    def _end_of_followed(self, damaged: BatchPosition, expected: int) -> int:
+        """Return the end of a damaged batch whose next offset is known to be in the file.
+
+        The first run that begins with that offset counts, even if a crash has torn the file after
+        it, unless the batch after the stated end repeats one of its offsets.
+        """
+        run_start, last = -1, None  # of a run of adjacent batches
+        for batch, is_crc_match in self._possible_ends(damaged, expected):
+            if batch.position > damaged.end and _is_inside(batch, last):
+                continue
+            if batch.position >= damaged.end:
+                if _has_crossed(damaged, last, batch):
+                    return run_start
+                is_later = batch.base_offset > expected  # a crash can zero an offset
+                if is_later and not _is_above(batch, last):
+                    return damaged.end
+                break
+            if is_crc_match:
+                return batch.position
+            if _is_next(batch, last):
+                last = batch
+            elif _continues(batch, damaged) and not _is_inside(batch, last):
+                is_in_torn_tail = self._may_continue(last)
                 if not is_in_torn_tail:
                     run_start, last = batch.position, batch
-        if last is None:
-            return stated_end
-        if must_be_followed:
-            return run_start if self._may_continue(last) else stated_end
-        if stated_end > self._end:
-            return run_start if self._ends_data(last) else stated_end
-        # Without such evidence, any zeros after the run may be the rest of the damaged batch.
-        is_end_inside_run = stated_end < last.position + last.size == self._end
-        return run_start if is_end_inside_run and self._ends_data(last) else stated_end
+        return run_start if self._may_continue(last) else damaged.end
+
+    def _possible_ends(
+        self, damaged: BatchPosition, expected: int
+    ) -> Iterator[tuple[BatchPosition, bool]]:
+        """Yield each batch after a damaged header, and whether its CRC shows an end there."""
+        stored, summed_to, crc = self._checksum_fields(damaged)
+        for batch in self._runs_after(damaged.position, expected):
+            is_early = batch.position < damaged.end
+            if is_early:
+                crc = self._extend_crc(damaged, crc, summed_to, batch.position)
+                summed_to = max(summed_to, batch.position)
+            yield batch, is_early and crc == stored
+
+    def _ends_file(self, damaged: BatchPosition, last: BatchPosition) -> bool:
+        """Return whether a run that starts inside a damaged batch is the real end of the file."""
+        # Unless the stated end is impossible, any zeros after the run may belong to that batch.
+        is_end_beyond_file = damaged.end > self._end
+        is_end_inside_run = damaged.end < last.end == self._end
+        return (is_end_beyond_file or is_end_inside_run) and self._ends_data(last)
 
     def _has_offsets_after(self, batch: BatchPosition) -> bool:
         """Return whether the file is known to hold later offsets than a batch."""
@@ -353,7 +388,7 @@ class BatchReader:
         """Return whether the next offset follows a batch, or may have before a crash tore it."""
         if last is None:
             return False
-        end = last.position + last.size
+        end = last.end
         at = self._need(end, _OFFSET_SIZE)
         found = self._chunk[at : at + min(_OFFSET_SIZE, self._end - end)]
         wanted = (last.last_offset + 1).to_bytes(_OFFSET_SIZE, "big")
@@ -361,7 +396,7 @@ class BatchReader:
 
     def _ends_data(self, last: BatchPosition) -> bool:
         """Return whether only zeros follow a batch, and no offset is known to be missing."""
-        end, end_offset = last.position + last.size, last.last_offset + 1
+        end, end_offset = last.end, last.last_offset + 1
         is_complete = end_offset >= self._end_offset()  # or the file was cut inside a value
         return is_complete and end == self.data_end(end, end_offset)
 
@@ -414,7 +449,7 @@ class BatchReader:
         if not moduli:
             return False
         next_offset = batch.last_offset + 1
-        if after := self.batch_at(batch.position + batch.size):
+        if after := self.batch_at(batch.end):
             implied = batch.base_offset + after.base_offset - next_offset
             if any(implied > batch.base_offset == implied % each for each in moduli):
                 return True
@@ -435,7 +470,7 @@ class BatchReader:
             return True
         if self._may_be_compacted and not self._follows_zeros(batch, _SECTOR):
             return False  # compaction explains the room, and a value a few zeros
-        later = self._valid_batches_after(batch.position + batch.size, expected)
+        later = self._valid_batches_after(batch.end, expected)
         following = next(later, None)
         end = following.base_offset if following else self._end_offset()
         return _has_room(batch, _OFFSET_MODULI, end)
