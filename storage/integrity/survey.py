@@ -310,20 +310,37 @@ class BatchReader:
         """Return the position at which a damaged batch ends.
 
         A record can hold valid batches, so the stated length counts unless there is evidence
-        against it. The batch's CRC may match at an earlier end, or a run of adjacent batches may
-        cross the stated end and continue. What else counts depends on whether the file is known
-        to hold later offsets.
+        against it. The bytes themselves are better evidence than the file's known end.
         """
-        is_erased = self._checksum_fields(damaged)[0] == 0
-        has_usable_header = not is_erased and not _has_impossible_count(damaged)
-        if has_usable_header and self._has_offsets_after(damaged):
-            return self._end_of_followed(damaged, expected)
+        end = self._end_by_bytes(damaged, expected)
+        is_below_known_end = damaged.last_offset + 1 < self._end_offset()
+        if end == damaged.end and is_below_known_end and self._has_usable_header(damaged):
+            return self._end_by_next_offset(damaged, expected)
+        return end
+
+    def _is_erased(self, batch: BatchPosition) -> bool:
+        stored, _, _ = self._checksum_fields(batch)
+        return stored == 0
+
+    def _has_usable_header(self, batch: BatchPosition) -> bool:
+        return not self._is_erased(batch) and not _has_impossible_count(batch)
+
+    def _end_by_bytes(self, damaged: BatchPosition, expected: int) -> int:
+        """Return the end of a damaged batch that its bytes show, or else the stated one.
+
+        The batch's CRC may match at an earlier end, or the next offset may follow a header that
+        is erased. Or a run of adjacent batches reaches too far to be inside the batch.
+        """
+        stored, summed_to, crc = self._checksum_fields(damaged)
+        is_erased, has_usable_header = self._is_erased(damaged), self._has_usable_header(damaged)
         run_start, last = -1, None  # of the latest run of adjacent batches
-        for batch, is_crc_match in self._possible_ends(damaged, expected):
+        for batch in self._runs_after(damaged.position, expected):
             if batch.position >= damaged.end:
                 return run_start if _has_crossed(damaged, last, batch) else damaged.end
+            crc = self._extend_crc(damaged, crc, summed_to, batch.position)
+            summed_to = max(summed_to, batch.position)
             is_continuation = _continues(batch, damaged)
-            if is_crc_match or (is_continuation and is_erased):
+            if crc == stored or (is_continuation and is_erased):
                 return batch.position
             may_follow_damage = is_continuation or not has_usable_header
             if _is_next(batch, last):
@@ -333,14 +350,15 @@ class BatchReader:
         is_run_real = last is not None and self._ends_file(damaged, last)
         return run_start if is_run_real else damaged.end
 
-    def _end_of_followed(self, damaged: BatchPosition, expected: int) -> int:
-        """Return the end of a damaged batch whose next offset is known to be in the file.
+    def _end_by_next_offset(self, damaged: BatchPosition, expected: int) -> int:
+        """Return the end of a damaged batch whose next offset is missing, or else the stated one.
 
         The first run that begins with that offset counts, even if a crash has torn the file after
-        it, unless the batch after the stated end repeats one of its offsets.
+        it. It does not if the batch after the stated end contradicts its offsets, or if it stops
+        before that end and a gap can explain the missing offset.
         """
         run_start, last = -1, None  # of a run of adjacent batches
-        for batch, is_crc_match in self._possible_ends(damaged, expected):
+        for batch in self._runs_after(damaged.position, expected):
             if batch.position > damaged.end and _is_inside(batch, last):
                 continue
             if batch.position >= damaged.end:
@@ -350,27 +368,16 @@ class BatchReader:
                 if is_later and not _is_above(batch, last):
                     return damaged.end
                 break
-            if is_crc_match:
-                return batch.position
             if _is_next(batch, last):
                 last = batch
             elif _continues(batch, damaged) and not _is_inside(batch, last):
                 is_in_torn_tail = self._may_continue(last)
                 if not is_in_torn_tail:
                     run_start, last = batch.position, batch
+        stops_early = last is not None and last.end < damaged.end
+        if stops_early and self._may_precede_gap(damaged):
+            return damaged.end
         return run_start if self._may_continue(last) else damaged.end
-
-    def _possible_ends(
-        self, damaged: BatchPosition, expected: int
-    ) -> Iterator[tuple[BatchPosition, bool]]:
-        """Yield each batch after a damaged header, and whether its CRC shows an end there."""
-        stored, summed_to, crc = self._checksum_fields(damaged)
-        for batch in self._runs_after(damaged.position, expected):
-            is_early = batch.position < damaged.end
-            if is_early:
-                crc = self._extend_crc(damaged, crc, summed_to, batch.position)
-                summed_to = max(summed_to, batch.position)
-            yield batch, is_early and crc == stored
 
     def _ends_file(self, damaged: BatchPosition, last: BatchPosition) -> bool:
         """Return whether a run that starts inside a damaged batch is the real end of the file."""
@@ -379,10 +386,14 @@ class BatchReader:
         is_end_inside_run = damaged.end < last.end == self._end
         return (is_end_beyond_file or is_end_inside_run) and self._ends_data(last)
 
-    def _has_offsets_after(self, batch: BatchPosition) -> bool:
-        """Return whether the file is known to hold later offsets than a batch."""
-        may_end_in_gap = self._is_rolled or self._may_be_compacted
-        return not may_end_in_gap and batch.last_offset + 1 < self._end_offset()
+    def _may_precede_gap(self, damaged: BatchPosition) -> bool:
+        """Return whether a damaged batch may have its right length, and an offset gap after it."""
+        if not self._is_rolled and not self._may_be_compacted:
+            return False
+        if after := self.batch_at(damaged.end):
+            return after.base_offset > damaged.last_offset
+        rest = self._end - damaged.end
+        return rest >= 0 and self._are_zeros(damaged.end, min(rest, HEADER_SIZE))
 
     def _may_continue(self, last: BatchPosition | None) -> bool:
         """Return whether the next offset follows a batch, or may have before a crash tore it."""

@@ -385,3 +385,27 @@ def test_a_raised_offset_does_not_let_an_inner_batch_replace_the_next_ones(tmp_p
     holder = with_flipped_key(batch_at(4, batch_at(5) + bytes(40)))  # its offset was 0
     data = holder + b"".join(map(batch_at, range(1, 4)))
     assert intact_offsets(tmp_path, data, 1 << 31, known_end=8) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("spanned", [3, 6], ids=["between two batches", "end of the file"])
+def test_a_stale_length_that_ends_with_a_batch_hides_none_in_a_rolled_segment(tmp_path, spanned):
+    data = with_stale_header(range(6), spanned * len(batch_at(0)))
+    assert intact_offsets(tmp_path, data, 6, is_rolled=True) == [1, 2, 3, 4, 5]
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_a_stale_header_hides_no_batch_before_later_damage(tmp_path, is_compacted):
+    data = with_stale_header(range(3), BEYOND_THE_FILE) + with_flipped_key(batch_at(3))
+    facts = {"is_rolled": True, "may_be_compacted": is_compacted}
+    assert intact_offsets(tmp_path, data + batch_at(4), 5, **facts) == [1, 2, 4]
+
+
+def test_a_stale_header_hides_no_batch_of_a_segment_that_ends_in_a_gap(tmp_path):
+    data = with_stale_header(range(4), BEYOND_THE_FILE)
+    assert intact_offsets(tmp_path, data, 9, is_rolled=True, may_be_compacted=True) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("following", [[], [5, 6]])
+def test_an_inner_batch_does_not_fill_a_gap_after_a_right_length(tmp_path, following):
+    data = with_flipped_key(batch_at(0, batch_at(1))) + b"".join(map(batch_at, following))
+    assert intact_offsets(tmp_path, data, 9, is_rolled=True, may_be_compacted=True) == following
