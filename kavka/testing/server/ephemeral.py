@@ -8,7 +8,6 @@ import gc
 import json
 import os
 import select
-import signal
 import socket
 import sys
 import threading
@@ -21,6 +20,7 @@ from kavka.runtime import platform
 from kavka.testing.brokers.report import as_text
 from kavka.testing.fixtures.broker import Kavka
 from kavka.testing.fixtures.security import USERS, USERS_VARIABLE
+from kavka.testing.stop_request import StopRequest
 
 if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Selection
@@ -49,9 +49,7 @@ def serve(
     Raises ConfigError, StartupError or ValueError if the broker cannot start.
     """
     parent_is_running = platform.watch_parent()
-    stop = threading.Event()
-    for number in platform.STOP_SIGNALS:
-        signal.signal(number, lambda *_: stop.set())
+    stop = StopRequest()
     folder = settings.get("log.dirs")
     users = json.loads(os.environ[USERS_VARIABLE]) if USERS_VARIABLE in os.environ else USERS
     with Kavka(

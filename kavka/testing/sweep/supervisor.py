@@ -18,6 +18,7 @@ from typing import Final
 import psutil
 
 from kavka.runtime import platform
+from kavka.testing.stop_request import StopRequest
 
 EXIT_SECONDS: Final = 5.0  # for a process to clean up, before it gets the next signal
 _POLL_SECONDS: Final = 0.25
@@ -114,16 +115,14 @@ class _Descendants:
                 os.killpg(self._command.pid, signal.SIGKILL)
 
 
-def _stop_event() -> threading.Event:
-    """Return an event that a stop signal or the end of standard input sets."""
-    stop = threading.Event()
+def _stop_request() -> StopRequest:
+    """Return a flag that a stop signal or the end of standard input sets."""
+    stop = StopRequest()
 
     def watch_input() -> None:
         os.read(sys.stdin.fileno(), 1)
         stop.set()
 
-    for number in platform.STOP_SIGNALS:
-        signal.signal(number, lambda *_: stop.set())
     threading.Thread(target=watch_input, daemon=True).start()
     return stop
 
@@ -141,9 +140,9 @@ def _supervise(kind: str, program: str, *arguments: str) -> int:
     except OSError as error:
         print(f"Cannot run {program}: {error.strerror}", file=sys.stderr)
         return _CANNOT_RUN
-    stop = _stop_event()
+    stop = _stop_request()
     descendants = _Descendants(command, spares_daemons=is_pytest)
-    while command.returncode is None and not stop.is_set():
+    while command.returncode is None and not stop.is_set:
         descendants.refresh()
         with suppress(subprocess.TimeoutExpired):
             command.wait(_POLL_SECONDS)
