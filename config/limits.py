@@ -307,6 +307,12 @@ A prefix is the part of a request that comes before the records. The Produce fas
 prefix for each partition that the connection writes to.
 """
 
+REFUSED_BATCHES_MAX: Final = 4_096
+"""Maximum partitions for which a connection remembers a refused batch, in about 1 MB.
+
+Above this limit, the oldest is forgotten, and a later batch can overtake it as in Kafka.
+"""
+
 PRODUCE_REQUESTS_PER_APPEND_MAX: Final = 64
 """Maximum Produce requests of one connection that are appended to the log in one write.
 

@@ -116,6 +116,8 @@ def _check_partitions(
                 write.partition = partition
             else:
                 write.error = _partition_error(broker, write, topic_id, topic_error)
+                if not name:
+                    write.topic_id = topic.topic_id
                 is_plain = False
                 continue
             if log.tail_cached_in != period and cold_tail(log, period):

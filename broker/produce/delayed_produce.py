@@ -11,17 +11,25 @@ from kavka.replication.partitions.purgatory import DelayedOperation
 class DelayedProduce(DelayedOperation):
     """A Produce request that waits for acknowledgement (Kafka's ``DelayedProduce``).
 
-    It calls ``on_complete`` once every write satisfies ``acks`` or has an error.
+    It calls ``on_complete`` once every write satisfies ``acks`` or has an error. It calls
+    ``on_failure`` as soon as one write fails, even if the response still waits for others.
     """
 
-    __slots__ = ("_acks", "_on_complete", "unacknowledged")
+    __slots__ = ("_acks", "_on_complete", "_on_failure", "unacknowledged")
 
     checked_just_before_parking = True
 
-    def __init__(self, acks: int, writes: Sequence[Write], on_complete: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        acks: int,
+        writes: Sequence[Write],
+        on_complete: Callable[[], None],
+        on_failure: Callable[[Write], None] | None = None,
+    ) -> None:
         super().__init__()
         self._acks = acks
         self._on_complete = on_complete
+        self._on_failure = on_failure
         self.unacknowledged: dict[Hashable, list[Write]] = {}
         """The writes that are not acknowledged yet, by partition.
 
@@ -48,7 +56,7 @@ class DelayedProduce(DelayedOperation):
                 elif acks == ACKS_ALL:
                     partition.require_min_isr_after_append()
             except KafkaError as error:
-                write.error = error
+                self._fail(write, error)
         if remaining:
             self.unacknowledged[key] = remaining
         if self.unacknowledged:
@@ -59,5 +67,10 @@ class DelayedProduce(DelayedOperation):
     def expire(self) -> None:
         for writes in self.unacknowledged.values():
             for write in writes:
-                write.error = KafkaError(ErrorCode.REQUEST_TIMED_OUT)
+                self._fail(write, KafkaError(ErrorCode.REQUEST_TIMED_OUT))
         self._on_complete()
+
+    def _fail(self, write: Write, error: KafkaError) -> None:
+        write.error = error
+        if self._on_failure is not None:
+            self._on_failure(write)

@@ -18,6 +18,7 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.broker.network import lanes
+from kavka.broker.produce import refusals
 from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
 from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.delayed_produce import DelayedProduce
@@ -144,8 +145,8 @@ def _flexible_records(view: memoryview, at: int, end: int) -> memoryview:
     return view[start:stop]
 
 
-_Waiting: TypeAlias = list[tuple[Pending, int]]
-"""The pending responses to requests that were appended together, each with its base offset."""
+_Waiting: TypeAlias = list[tuple[Pending, int, HeaderFields]]
+"""The pending responses to requests appended together, with their base offsets and headers."""
 
 
 class _Target:
@@ -186,10 +187,10 @@ class _Target:
         self.waiting: _Waiting = []  # responses that wait for the append's acknowledgement
 
 
-_TakenRequest: TypeAlias = tuple[_Target, int, int, memoryview, int, int]
+_TakenRequest: TypeAlias = tuple[_Target, int, HeaderFields, memoryview, int, int]
 """A request that the fast path has accepted but not appended yet.
 
-The fields are its target partition, correlation id and record count, the receive buffer, and the
+The fields are its target partition, correlation id and batch header, the receive buffer, and the
 frame's start and end in that buffer.
 """
 
@@ -351,7 +352,7 @@ class ProduceFastPath:
                     break
                 self._to_append.append(target)
             target.batches.append((header, records))
-            taken.append((target, correlation_id, header[RECORDS_COUNT], view, at, stop))
+            taken.append((target, correlation_id, header, view, at, stop))
             at = stop
             count += 1
         self._last = target
@@ -368,18 +369,21 @@ class ProduceFastPath:
         return target if target is not None and len(frame) > target.shortest else None
 
     def _may_write(self, target: _Target, period: int) -> bool:
-        """Return whether the log's config is unchanged, its end is cached and ACLs allow a write.
+        """Return whether the partition's next batches need nothing of the normal path.
 
-        One check is enough for all requests that the next :meth:`run` appends, because the ACLs and
-        the config cannot change before then.
+        One check is enough for all requests that the next :meth:`run` appends, because none of
+        these conditions can change before then.
         """
         authorizer, partition = self._broker.authorizer, target.partition
+        connection = self._connection
+        if connection.refused_batches and refusals.has_refusal(connection, partition):
+            return False
         if partition.log.config is not target.config:
             return False  # the normal path applies the new config, and then calls add()
         if partition.log.tail_cached_in != period and cold_tail(partition.log, period):
             return False
         return authorizer is None or may_still_write(
-            authorizer, self._connection, partition.topic, self._transactional_id
+            authorizer, connection, partition.topic, self._transactional_id
         )
 
     def run(self) -> None:
@@ -398,10 +402,10 @@ class ProduceFastPath:
         connection.lane = lanes.PRODUCE
         counter.count += len(taken)
         responses: list[bytes] = []
-        for target, correlation_id, count, view, start, stop in taken:
+        for target, correlation_id, header, view, start, stop in taken:
             base_offset = target.next_offset
             if target.acknowledged:
-                target.next_offset = base_offset + count
+                target.next_offset = base_offset + header[RECORDS_COUNT]
                 if acks != NO_ACKS:
                     log_start = target.log_start
                     responses.append(target.response.frame(correlation_id, base_offset, log_start))
@@ -410,8 +414,8 @@ class ProduceFastPath:
                 connection.enqueue(b"".join(responses))
                 responses.clear()
             if base_offset != _FAILED:
-                target.next_offset = base_offset + count
-                connection.enqueue(self._delay(target, correlation_id, base_offset))
+                target.next_offset = base_offset + header[RECORDS_COUNT]
+                connection.enqueue(self._delay(target, correlation_id, base_offset, header))
             else:
                 counter.count -= 1  # the dispatcher counts it
                 connection.enqueue(
@@ -454,7 +458,9 @@ class ProduceFastPath:
         for (base_offset, _, leader_epoch, *_), records in batches:
             stamp(records, 0, base_offset, leader_epoch)  # the log has overwritten them
 
-    def _delay(self, target: _Target, correlation_id: int, base_offset: int) -> Pending:
+    def _delay(
+        self, target: _Target, correlation_id: int, base_offset: int, header: HeaderFields
+    ) -> Pending:
         """Return a pending response for a request that is appended but not acknowledged yet.
 
         Requests that were appended together share one delayed operation.
@@ -474,18 +480,19 @@ class ProduceFastPath:
             complete = partial(self._complete, waiting, write, target.response)
             delayed = DelayedProduce(self._acks, (write,), complete)
             park(self._broker.purgatory, delayed, (partition,), self._timeout_ms, pending)
-        waiting.append((pending, base_offset))
+        waiting.append((pending, base_offset, header))
         self._counter.waited += 1
         return pending
 
     def _complete(self, waiting: _Waiting, write: Write, template: _ResponseTemplate) -> None:
         assert write.info is not None
         _, _, _, log_start, _, _ = write.info
-        for pending, base_offset in waiting:
+        for pending, base_offset, header in waiting:
             if write.error is None:
                 frame = template.frame(0, base_offset, log_start)
                 pending.complete(frame[template.header_size :])
             else:
+                refusals.note_unacknowledged(self._connection, write.partition, header)
                 topics = _topics_of(write.partition)
                 pending.complete(build_response(self._broker, pending.request, topics, (write,)))
         waiting.clear()

@@ -64,10 +64,12 @@ class Write:
         "partition",
         "records",
         "topic",
+        "topic_id",
         "validated",
     )
 
     partition: Partition  # unset if the lookup failed or was skipped
+    topic_id: bytes  # set only if the topic has no name, because its id is unknown
 
     def __init__(self, topic: str, index: int, records: memoryview) -> None:
         self.topic = topic
@@ -94,9 +96,11 @@ class Write:
             self.validated = [(header, memoryview(bytearray(view))) for header, view in batches]
 
     def release_records(self) -> None:
-        """Drop the records, which the response does not need."""
+        """Drop the records, which the response does not need, but keep their first header."""
+        if self.validated:
+            self.header, _ = self.validated[0]
         self.records = NO_RECORDS
-        self.header, self.validated = None, ()
+        self.validated = ()
 
     def reject_records(self, error: KafkaError) -> None:
         """Reject this partition's records with a validation or append error.

@@ -81,6 +81,11 @@ def advance_sequence(sequence: int, increment: int) -> int:
     return sequence + increment
 
 
+def is_later_sequence(sequence: int, other: int) -> bool:
+    """Return whether ``sequence`` follows ``other``, by less than half of the wrapping range."""
+    return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2
+
+
 class BatchHeader(NamedTuple):
     """The header fields of a record batch in wire order, plus derived properties."""
 

@@ -34,6 +34,7 @@ SEEDS: Final = scaled(30, default=12)
 PARTITIONS: Final = 3
 SETTINGS: Final = {"num.partitions": str(PARTITIONS), "max.connections.per.ip": "1000"}
 TAKEN_LIMIT: Final = 64  # the most requests that are appended in one write
+MAX_MESSAGE_BYTES: Final = 50_000
 NOW: Final = 1_700_000_000_000
 
 
@@ -70,6 +71,7 @@ class Script:
         self.version = self._random.choice([4, 5, 7, 8, 9, 12, 13, 13])
         self.acks = self._random.choice([1, 1, -1, 0])
         self._sequence: dict[tuple[int, int], int] = {}
+        self._refused: set[tuple[int, int]] = set()
         self.frames: list[bytes] = []
         self.responses = 0
 
@@ -97,13 +99,23 @@ class Script:
         self._list_end_offsets(topic, 1000)
 
     def _idempotent_batch(self, partition: int) -> bytearray:
-        """Return an idempotent producer's next batch, a duplicate, or one after a gap."""
+        """Return an idempotent producer's next batch, a duplicate, or one after a gap.
+
+        Some are too large, and the producer then sends a later one before it goes back.
+        """
         producer = self._random.randint(100, 101)
         following = self._sequence.get((producer, partition), 0)
         sequence = following + self._random.choice([0] * 12 + [-2, -4, 2])
-        if sequence == following:
+        is_large = self._random.random() < 0.1
+        if (producer, partition) in self._refused:
+            self._refused.remove((producer, partition))
+            sequence = following + 2
+        if is_large:
+            self._refused.add((producer, partition))
+        elif sequence == following:
             self._sequence[producer, partition] = following + 2
-        return batch(producer_id=producer, producer_epoch=0, base_sequence=max(sequence, 0))
+        fields = {"producer_id": producer, "producer_epoch": 0, "base_sequence": max(sequence, 0)}
+        return batch(2, MAX_MESSAGE_BYTES if is_large else 50, **fields)
 
     def _invalid(self, partition: int) -> tuple[bytearray, int]:
         records = batch()
@@ -166,7 +178,8 @@ def test_pipelined_requests_get_the_same_result_on_both_paths(
 ) -> None:
     with connect(broker) as client:
         names = (f"{how}{n:04}" for how in ("together", "onebyone") for n in range(SEEDS))
-        client.create_topics(*names, partitions=PARTITIONS)
+        limit = str(MAX_MESSAGE_BYTES)
+        client.create_topics(*names, partitions=PARTITIONS, max_message_bytes=limit)
         ids = topic_ids(client)
     for seed in range(SEEDS):
         fast_id, normal_id = ids[f"together{seed:04}"], ids[f"onebyone{seed:04}"]

@@ -1,0 +1,84 @@
+"""Pipelining producers that start while the leaders of a real cluster change."""
+
+import random
+import time
+from collections import Counter
+
+import pytest
+
+from kavka.client.admin import elections, reassignment
+from kavka.protocol.topics import TopicPartition
+from tests.cluster.kafka_cluster import running_cluster
+from tests.support import pipelining
+from tests.support.admin import run_admin
+from tests.support.broker_process import wait_for
+from tests.support.exactly_once import read_all
+from tests.support.pipelining import Job
+
+pytestmark = [pytest.mark.long, pytest.mark.java]
+
+ELECTIONS = 100
+PARTITIONS = 3
+RECORDS = 240
+TIMEOUT = "TimeoutException"
+# The timeouts are shortened so that a producer that runs into one ends within the test.
+JAVA_SETTINGS = {"request.timeout.ms": 15_000, "delivery.timeout.ms": 20_000}
+
+
+def prefer(cluster, topic, shift):
+    """Give each partition another preferred leader."""
+    plan = {
+        TopicPartition(topic, index): [(index + shift + each) % 3 + 1 for each in range(3)]
+        for index in range(PARTITIONS)
+    }
+    errors = run_admin(cluster, lambda client: reassignment.submit(client, plan))
+    assert not any(errors.values())
+    return plan
+
+
+def elect(cluster, topic, plan):
+    def is_elected():
+        run_admin(cluster, lambda c: elections.elect_leaders(c, elections.Election.PREFERRED, plan))
+        partitions = cluster.metadata().topics[topic].partitions
+        return all(partitions[tp.partition].leader == plan[tp][0] for tp in plan)
+
+    wait_for("the election", is_elected)
+
+
+@pytest.mark.parametrize("has_new_topics", [False, True], ids=["one-topic", "new-topics"])
+def test_no_acknowledged_record_is_lost_repeated_or_reordered(zookeeper, tmp_path, has_new_topics):
+    rng, running = random.Random(1), []
+    with (
+        running_cluster(zookeeper, tmp_path, settings={"min.insync.replicas": "2"}) as cluster,
+        pipelining.librdkafka_producers() as librdkafka,
+        pipelining.java_producers() as java,
+    ):
+        common = {"bootstrap.servers": cluster.bootstrap, **pipelining.SMALL_BATCHES}
+        clients = {"librdkafka": (librdkafka, common), "java": (java, common | JAVA_SETTINGS)}
+        for number in range(ELECTIONS):
+            if has_new_topics or number == 0:
+                topic = f"topic-{number}"
+                cluster.create(topic, replica_assignment=[[1, 2, 3], [2, 3, 1], [3, 1, 2]])
+            plan = prefer(cluster, topic, 1 if has_new_topics else number + 1)
+            started = []
+            for client, (start, settings) in clients.items():
+                for kind in "idempotent", "transactional":
+                    name = f"{client}-{kind}-{number}"
+                    own = {"transactional.id": name} if kind == "transactional" else {}
+                    job = Job(name, topic, PARTITIONS, RECORDS, 2, settings | own)
+                    started.append((job, start(job)))
+            time.sleep(rng.choice([0, 0, 0.02, 0.05, 0.2]))  # varies which batch meets the election
+            elect(cluster, topic, plan)
+            running += [(job, future.result(300)) for job, future in started]
+
+        faults, errors = [], Counter()
+        for topic in {job.topic for job, _ in running}:
+            stored = pipelining.numbers_by_producer(read_all(cluster, topic, PARTITIONS))
+            for job, outcome in running:
+                if job.topic == topic:
+                    faults += pipelining.faults_of(job, outcome, stored[job.name])
+                    errors.update((job.name.rpartition("-")[0], each) for each in {*outcome.errors})
+    print(f"Of {len(running)} producers, these reported errors: {dict(errors)}")
+    assert faults == []
+    # Java can send its second batch to the new leader while the old one has not answered the first.
+    assert all(client.startswith("java") and error == TIMEOUT for client, error in errors)
