@@ -21,6 +21,7 @@ leader's before it has flushed. On any replica, the durable end falls when ``flu
 lowered, and a sync flag takes it back to the recovery point until the next flush.
 """
 
+import math
 from collections.abc import Container, Iterable, Sequence
 
 from kavka.config.topic import TopicConfig
@@ -93,6 +94,12 @@ NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a
 
 DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
 
+TAKEOVER_SECONDS = 360.0
+"""How long clients can take to leave a former leader.
+
+By default, they keep its address for up to five minutes, and wait up to one for its response.
+"""
+
 
 class Partition:
     """A partition with a replica on this broker."""
@@ -125,6 +132,7 @@ class Partition:
         "repair",
         "replicas",
         "sync_end",
+        "takeover_ends",
         "topic",
         "topic_id",
         "traffic",
@@ -158,6 +166,8 @@ class Partition:
         self.leader_epoch = NO_EPOCH
         self.led_since = NO_EPOCH
         """The leader epoch in which this broker's current, uninterrupted leadership began."""
+        self.takeover_ends = -math.inf
+        """The monotonic time until which clients may still be leaving the previous leader."""
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
         self.adding = 0  # how many of them a reassignment is still adding
@@ -250,14 +260,16 @@ class Partition:
         # If this broker missed an epoch, followers may have truncated their logs to another
         # leader's.
         is_new = not self.is_leader or leader_epoch > self.leader_epoch + 1
-        log = self.log
+        log, now = self.log, self._clock.monotonic()
         if not self.is_leader:
             self.led_since = leader_epoch
             self.repair.cancel_replacement()
+        had_role = self.leader_epoch != NO_EPOCH
+        if is_new and had_role:
+            self.takeover_ends = now + TAKEOVER_SECONDS
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)
-        now = self._clock.monotonic()
         known, self.remotes = self.remotes, {}
         for broker_id in self.replicas:
             if broker_id == self.node_id:

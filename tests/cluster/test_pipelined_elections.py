@@ -20,7 +20,6 @@ pytestmark = [pytest.mark.long, pytest.mark.java]
 ELECTIONS = 100
 PARTITIONS = 3
 RECORDS = 240
-TIMEOUT = "TimeoutException"
 # The timeouts are shortened so that a producer that runs into one ends within the test.
 JAVA_SETTINGS = {"request.timeout.ms": 15_000, "delivery.timeout.ms": 20_000}
 
@@ -78,7 +77,5 @@ def test_no_acknowledged_record_is_lost_repeated_or_reordered(zookeeper, tmp_pat
                 if job.topic == topic:
                     faults += pipelining.faults_of(job, outcome, stored[job.name])
                     errors.update((job.name.rpartition("-")[0], each) for each in {*outcome.errors})
-    print(f"Of {len(running)} producers, these reported errors: {dict(errors)}")
     assert faults == []
-    # Java can send its second batch to the new leader while the old one has not answered the first.
-    assert all(client.startswith("java") and error == TIMEOUT for client, error in errors)
+    assert errors == {}

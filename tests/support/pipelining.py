@@ -67,7 +67,7 @@ def _run_with_librdkafka(job: Job) -> Outcome:
         if is_transactional:
             producer.commit_transaction(120)
     except KafkaException as error:
-        outcome.errors.append(error.args[0].name())
+        outcome.errors.append(error.args[0].str())
         if is_transactional:
             outcome.acknowledged.clear()
     return outcome
