@@ -2,7 +2,8 @@
 
 import random
 import time
-from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from itertools import chain
 
 import pytest
 
@@ -70,12 +71,10 @@ def test_no_acknowledged_record_is_lost_repeated_or_reordered(zookeeper, tmp_pat
             elect(cluster, topic, plan)
             running += [(job, future.result(300)) for job, future in started]
 
-        faults, errors = [], Counter()
-        for topic in {job.topic for job, _ in running}:
-            stored = pipelining.numbers_by_producer(read_all(cluster, topic, PARTITIONS))
-            for job, outcome in running:
-                if job.topic == topic:
-                    faults += pipelining.faults_of(job, outcome, stored[job.name])
-                    errors.update((job.name.rpartition("-")[0], each) for each in {*outcome.errors})
-    assert faults == []
-    assert errors == {}
+        topics = {job.topic for job, _ in running}
+        with ThreadPoolExecutor(20) as pool:  # each reader mostly waits
+            values = pool.map(lambda topic: read_all(cluster, topic, PARTITIONS), topics)
+            stored = pipelining.numbers_by_producer(chain.from_iterable(values))
+    for job, outcome in running:
+        assert pipelining.faults_of(job, outcome, stored[job.name]) == []
+    assert {job.name: {*outcome.errors} for job, outcome in running if outcome.errors} == {}

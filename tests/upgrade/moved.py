@@ -78,7 +78,6 @@ MOVED = {
     "kavka.testing.report": "kavka.testing.brokers.report",
     "kavka.testing.request_log": "kavka.testing.messages.request_log",
     "kavka.testing.security": "kavka.testing.fixtures.security",
-    "kavka.testing.sequences": "kavka.testing.faults.sequences",
     "kavka.testing.serialization": "kavka.testing.fixtures.serialization",
     "kavka.testing.targets": "kavka.testing.messages.targets",
     "kavka.testing.topic_history": "kavka.testing.chaos.topic_history",
