@@ -348,7 +348,7 @@ class ProduceFastPath:
             ):
                 break
             if not target.batches:
-                if not self._may_write(target, period):
+                if not self._may_write(target, header, period):
                     break
                 self._to_append.append(target)
             target.batches.append((header, records))
@@ -368,15 +368,16 @@ class ProduceFastPath:
         target = self._targets.get(frame[_PREFIX_AT:prefix_end].tobytes())
         return target if target is not None and len(frame) > target.shortest else None
 
-    def _may_write(self, target: _Target, period: int) -> bool:
-        """Return whether the partition's next batches need nothing of the normal path.
+    def _may_write(self, target: _Target, header: HeaderFields, period: int) -> bool:
+        """Return whether this batch and the partition's next ones need nothing of the normal path.
 
         One check is enough for all requests that the next :meth:`run` appends, because none of
         these conditions can change before then.
         """
         authorizer, partition = self._broker.authorizer, target.partition
         connection = self._connection
-        if connection.refused_batches and refusals.has_refusal(connection, partition):
+        may_overtake = connection.refused_batches or self._now() < partition.new_leader_until
+        if may_overtake and refusals.needs_check(connection, partition, header):
             return False
         if partition.log.config is not target.config:
             return False  # the normal path applies the new config, and then calls add()

@@ -75,7 +75,7 @@ class Write:
         self.topic = topic
         self.index = index
         self.records = records  # as received
-        self.header: HeaderFields | None = None  # if the records were accepted by it alone
+        self.header: HeaderFields | None = None  # if it alone was validated, or alone is kept
         self.validated: Batches | None = None  # the result of any other validation
         self.needs_conversion = False  # the headers are valid; a thread must do the rest
         self.info: AppendFields | None = None  # set by the append

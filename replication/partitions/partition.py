@@ -94,7 +94,7 @@ NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a
 
 DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
 
-TAKEOVER_SECONDS = 360.0
+NEW_LEADER_SECONDS = 360.0
 """How long clients can take to leave a former leader.
 
 By default, they keep its address for up to five minutes, and wait up to one for its response.
@@ -126,13 +126,13 @@ class Partition:
         "leader_id",
         "led_since",
         "log",
+        "new_leader_until",
         "node_id",
         "reconciled_epoch",
         "remotes",
         "repair",
         "replicas",
         "sync_end",
-        "takeover_ends",
         "topic",
         "topic_id",
         "traffic",
@@ -166,7 +166,7 @@ class Partition:
         self.leader_epoch = NO_EPOCH
         self.led_since = NO_EPOCH
         """The leader epoch in which this broker's current, uninterrupted leadership began."""
-        self.takeover_ends = -math.inf
+        self.new_leader_until = -math.inf
         """The monotonic time until which clients may still be leaving the previous leader."""
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
@@ -264,9 +264,10 @@ class Partition:
         if not self.is_leader:
             self.led_since = leader_epoch
             self.repair.cancel_replacement()
+        # In a first role, the topic is new or the broker has started: no client is on its way here.
         had_role = self.leader_epoch != NO_EPOCH
         if is_new and had_role:
-            self.takeover_ends = now + TAKEOVER_SECONDS
+            self.new_leader_until = now + NEW_LEADER_SECONDS
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)

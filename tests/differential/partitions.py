@@ -30,6 +30,8 @@ class Partition:
     """The size of each batch that was produced, by base offset."""
     lacks_timestamps: bool = False
     """Whether the log holds a batch without a timestamp."""
+    has_refused: bool = False
+    """Whether a batch for this partition was refused."""
     stamped_by_broker: bool = False
     """Whether the log holds timestamps from the broker's clock."""
 
