@@ -307,6 +307,12 @@ A prefix is the part of a request that comes before the records. The Produce fas
 prefix for each partition that the connection writes to.
 """
 
+ASSUMED_REFUSALS_MAX: Final = 1_000
+"""Maximum producers of a partition that a new leader asks to resend their oldest batch.
+
+Above this limit, it accepts an unknown producer's batch at any sequence, as Kafka does.
+"""
+
 REFUSED_BATCHES_MAX: Final = 4_096
 """Maximum partitions for which a connection remembers a refused batch, in about 1 MB.
 

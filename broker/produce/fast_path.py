@@ -372,7 +372,7 @@ class ProduceFastPath:
         """Return whether this batch and the partition's next ones need nothing of the normal path.
 
         One check is enough for all requests that the next :meth:`run` appends, because none of
-        these conditions can change before then.
+        these conditions can change before then, and a producer's later batches continue this one.
         """
         authorizer, partition = self._broker.authorizer, target.partition
         connection = self._connection

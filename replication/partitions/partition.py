@@ -94,6 +94,8 @@ NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a
 
 DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
 
+_NO_PRODUCERS: frozenset[int] = frozenset()
+
 NEW_LEADER_SECONDS = 360.0
 """How long clients can take to leave a former leader.
 
@@ -113,6 +115,7 @@ class Partition:
         "_lag_max",
         "_others",
         "adding",
+        "assumed_refusals",
         "audited_copy",
         "deleted",
         "elsewhere",
@@ -168,6 +171,8 @@ class Partition:
         """The leader epoch in which this broker's current, uninterrupted leadership began."""
         self.new_leader_until = -math.inf
         """The monotonic time until which clients may still be leaving the previous leader."""
+        self.assumed_refusals = _NO_PRODUCERS
+        """The producers that this new leader has asked to resend; see ``produce/refusals.py``."""
         self.epoch_start_offset = 0  # the log end offset when the current leader epoch began
         self.replicas: list[int] = []
         self.adding = 0  # how many of them a reassignment is still adding
@@ -264,10 +269,10 @@ class Partition:
         if not self.is_leader:
             self.led_since = leader_epoch
             self.repair.cancel_replacement()
-        # In a first role, the topic is new or the broker has started: no client is on its way here.
-        had_role = self.leader_epoch != NO_EPOCH
+        had_role = self.leader_epoch != NO_EPOCH  # or else the topic is new, or the broker is
         if is_new and had_role:
             self.new_leader_until = now + NEW_LEADER_SECONDS
+            self.assumed_refusals = _NO_PRODUCERS
         self._set_leader(self.node_id, leader_epoch)
         self.epoch_start_offset = log.log_end_offset
         log.leader_epochs.assign(leader_epoch, log.log_end_offset)
