@@ -1,16 +1,24 @@
-"""The write path of both coordinators: append records and wait for their replication.
+"""The write path of all coordinators: append records and wait for their replication.
 
 A coordinator first computes its records without changing any state. The journal appends them as one
 batch, after which the coordinator may update its in-memory state (``apply``). The client gets a
 response (``respond``) only when the batch is replicated, because only then is a new coordinator
 guaranteed to see it.
+
+A batch whose wait has timed out is *overdue*. Its client gets an error, but the batch stays in the
+log, and is normally replicated later. Two rules follow:
+
+* The state in memory must end up with the batch, as it would after a reload. What is not applied at
+  the append therefore stays pending until :meth:`Journal.when_settled` reports.
+* A request that finds nothing to do may be the retry of an overdue write. Its response waits for
+  :meth:`Journal.confirm`, even if it only says that a group or member does not exist.
 """
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
-from kavka.broker.coordination.state_log import StateLog
+from kavka.broker.coordination.state_log import StateLog, write_error
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
     NO_PRODUCER_EPOCH,
@@ -26,6 +34,9 @@ KeyValue: TypeAlias = tuple[bytes, bytes | None]
 """A record's key and value. A null value is a tombstone."""
 
 KeyValueHeaders: TypeAlias = tuple[bytes, bytes | None, tuple[Header, ...]]
+
+OVERDUE_ERRORS: Final = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
+"""The errors of a wait for replication after which the batch is still in the leader's log."""
 
 
 class TransactionalProducer(NamedTuple):
@@ -57,6 +68,7 @@ class Journal:
         *,
         subject: str,
         apply: Callable[[int], None] | None = None,
+        on_overdue: Callable[[ErrorCode], None] | None = None,
         producer: TransactionalProducer | None = None,
         acks_all: bool = True,
         sync: bool = False,
@@ -66,6 +78,7 @@ class Journal:
         ``respond`` is called exactly once, with NONE or an error code. Without ``acks_all``, it is
         called right after the append. ``apply`` is called with the offset of the first record as
         soon as the batch is in the local log, so the write can still fail after ``apply`` has run.
+        ``on_overdue`` takes the place of ``respond`` if the write fails but stays in the log.
 
         With a ``producer``, the records are part of that producer's transaction and take effect
         with the commit marker. ``subject`` is the group id or transactional id, for log messages.
@@ -77,9 +90,13 @@ class Journal:
         def done(code: ErrorCode) -> None:
             if code is ErrorCode.NONE:
                 self._failing.discard(partition)
+                respond(code)
+                return
+            self._warn(partition, subject, code.name)
+            if on_overdue is not None and code in OVERDUE_ERRORS:
+                on_overdue(code)
             else:
-                self._warn(partition, subject, code.name)
-            respond(code)
+                respond(code)
 
         try:
             batch = self._batch(records, producer)
@@ -106,13 +123,41 @@ class Journal:
 
     def when_all_replicated(self, partition: int, respond: Callable[[ErrorCode], None]) -> None:
         """Call ``respond`` when the partition is replicated up to its current end, or on error."""
+        self._wait(partition, None, respond, may_time_out=True)
+
+    def confirm(self, partition: int, respond: Callable[[ErrorCode], None]) -> None:
+        """Work like :meth:`when_all_replicated`, and pass on the error that a client gets."""
+        self.when_all_replicated(partition, lambda code: respond(write_error(code)))
+
+    def when_settled(self, partition: int, settled: Callable[[ErrorCode], None]) -> None:
+        """Work like :meth:`when_all_replicated`, but wait for as long as it takes.
+
+        An error means that this broker no longer leads the partition, or that its log is offline.
+        No client holds these waits back, so the caller must bound their number.
+        """
+        self._wait(partition, None, settled, may_time_out=False)
+
+    def _wait(
+        self,
+        partition: int,
+        end: int | None,
+        respond: Callable[[ErrorCode], None],
+        *,
+        may_time_out: bool,
+    ) -> None:
+        """Wait for replication up to ``end``, which is the log end offset if it is None."""
 
         def done(code: ErrorCode) -> None:
-            # The ISR is too small now, but was large enough when the records were replicated.
-            respond(ErrorCode.NONE if code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND else code)
+            if code is ErrorCode.REQUEST_TIMED_OUT and not may_time_out:
+                self._wait(partition, end, respond, may_time_out=False)
+            elif code is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND:
+                respond(ErrorCode.NONE)  # the ISR was large enough when they were replicated
+            else:
+                respond(code)
 
         try:
-            _, end = self._log.bounds(partition)
+            if end is None:
+                end = self.end_offset(partition)
             self._log.when_replicated(partition, end, self._timeout_ms, done)
         except KafkaError as error:
             respond(error.code)

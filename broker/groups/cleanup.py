@@ -143,35 +143,44 @@ class GroupCleanup:
         """Handle DeleteGroups: delete the groups that are empty, with all their offsets."""
         results: dict[str, ErrorCode] = {}
         deletable: dict[int, list[AnyGroup]] = {}
+        missing: dict[int, list[str]] = {}
         for group_id in dict.fromkeys(group_ids):
             error = self._registry.status(group_id, may_be_empty=True)
             group = self._registry.find(group_id) if error is ErrorCode.NONE else None
             if error is not ErrorCode.NONE:
                 results[group_id] = error
             elif group is None:
-                results[group_id] = ErrorCode.GROUP_ID_NOT_FOUND
+                missing.setdefault(self._registry.partition_of(group_id), []).append(group_id)
             elif group.state is not GroupState.EMPTY:
                 results[group_id] = ErrorCode.NON_EMPTY_GROUP
             else:
                 index = self._registry.owner_of(group_id).index
                 deletable.setdefault(index, []).append(group)
-        if not deletable:
+        outstanding = len(deletable) + len(missing)
+        if not outstanding:
             done(results)
             return
-        waiting = set(deletable)
 
-        def finished(index: int, code: ErrorCode) -> None:
-            results.update({group.group_id: code for group in deletable[index]})
-            waiting.discard(index)
-            if not waiting:
+        def finished(finished_ids: list[str], code: ErrorCode) -> None:
+            nonlocal outstanding
+            results.update(dict.fromkeys(finished_ids, code))
+            outstanding -= 1
+            if not outstanding:
                 done(results)
 
+        for index, missing_ids in missing.items():
+            self._report_missing(index, partial(finished, missing_ids))
         for index, groups in deletable.items():
             for group in groups:
                 if isinstance(group, ClassicGroup):
                     group.members.pending.clear()  # pending member ids go with the group
             removals = [(group, group.offsets.partitions()) for group in groups]
-            self._remove(index, removals, partial(finished, index), with_groups=True)
+            deleted_ids = [group.group_id for group in groups]
+            self._remove(index, removals, partial(finished, deleted_ids), with_groups=True)
+
+    def _report_missing(self, index: int, done: Callable[[ErrorCode], None]) -> None:
+        """Pass GROUP_ID_NOT_FOUND to ``done`` once a failover cannot bring the group back."""
+        self._journal.confirm(index, lambda error: done(error or ErrorCode.GROUP_ID_NOT_FOUND))
 
     def delete_offsets(
         self,
@@ -181,11 +190,13 @@ class GroupCleanup:
     ) -> None:
         """Handle OffsetDelete (KIP-496); ``done`` gets a top-level error and one per partition."""
         error = self._registry.status(group_id)
-        group = self._registry.find(group_id) if error is ErrorCode.NONE else None
-        if error is ErrorCode.NONE and group is None:
-            error = ErrorCode.GROUP_ID_NOT_FOUND
-        if group is None:
+        if error is not ErrorCode.NONE:
             done(error, {})
+            return
+        index = self._registry.partition_of(group_id)
+        group = self._registry.find(group_id)
+        if group is None:
+            self._report_missing(index, lambda code: done(code, {}))
             return
         results: PartitionErrors = {}
         if group.state is not GroupState.EMPTY:
@@ -203,7 +214,6 @@ class GroupCleanup:
             done(ErrorCode.NONE, results)
 
         present = group.offsets.partitions() & set(eligible)
-        index = self._registry.owner_of(group_id).index
         self._remove(index, [(group, present)], finished)
 
     # -- purging deleted topics -------------------------------------------------------------
@@ -256,7 +266,8 @@ class GroupCleanup:
         A later tombstone would delete the new commit too. Without one, the old offset would return
         if that commit is aborted.
         """
-        self._remove(owned.index, [(group, owned.stale_offsets(group))], _ignore_result)
+        if stale := owned.stale_offsets(group):
+            self._remove(owned.index, [(group, stale)], _ignore_result)
 
     def _queue_purge(self, owned: GroupPartition) -> None:
         if owned.deletions and owned not in self._queued_purges:
@@ -342,8 +353,6 @@ class GroupCleanup:
             if len(codes) == len(batches):
                 done(commit_error(next(filter(None, codes), ErrorCode.NONE)))
 
-        if not batches:
-            done(ErrorCode.NONE)
         for batch in batches:
             self._write(index, batch, respond)
 
@@ -363,7 +372,7 @@ class GroupCleanup:
             )
         else:
             self._forget(batch)
-            respond(ErrorCode.NONE)
+            self._journal.when_all_replicated(index, respond)  # an earlier try may be overdue
 
     def _forget(self, removals: Sequence[_Removal], _: int = 0) -> None:
         for removal in removals:

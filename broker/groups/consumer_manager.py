@@ -14,6 +14,7 @@ from kavka.broker.groups.consumer import records
 from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import (
     JOIN_EPOCH,
+    LEAVE_EPOCH,
     NO_PARTITIONS,
     STATIC_LEAVE_EPOCH,
     MemberState,
@@ -26,6 +27,7 @@ from kavka.broker.groups.consumer.messages import (
 )
 from kavka.broker.groups.consumer.state import SetCurrent, SetGroup, UpdateBuilder, current_of
 from kavka.broker.groups.consumer.topics import TopicSource
+from kavka.broker.groups.leaving import confirming_absence
 from kavka.broker.groups.model import GroupImage, GroupState, LeavingMember
 from kavka.broker.groups.protocol_migration import should_downgrade, to_classic, to_consumer
 from kavka.broker.groups.rebalance_history import RebalanceEvent
@@ -79,9 +81,11 @@ class ConsumerGroupManager:
     ) -> None:
         """Handle a ConsumerGroupHeartbeat request, and call ``done`` with the outcome.
 
-        If the heartbeat changes the group, ``done`` is called only after the records are
-        replicated.
+        If the heartbeat changes the group, or may be the retry of one that did, ``done`` is called
+        only after the records are replicated.
         """
+        if beat.epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH):
+            done = confirming_absence(self._registry, self._journal, group_id, done)
         group = self._registry.find(group_id)
         if not (isinstance(group, ConsumerGroup) and group.takes_long_to_assign):
             self._heartbeat_at_once(group_id, beat, done)
@@ -218,7 +222,10 @@ class ConsumerGroupManager:
         if not decision.updates:
             group.apply_decision(decision, beat, self._registry.now())
             self._registry.watch(group)
-            done(HeartbeatOutcome(ErrorCode.NONE, decision.reply))
+            if beat is None or group.may_be_retry(beat, decision.reply):
+                self._confirm(group, decision.reply, done)
+            else:
+                done(HeartbeatOutcome(ErrorCode.NONE, decision.reply))
             return
 
         updates = decision.updates
@@ -235,13 +242,31 @@ class ConsumerGroupManager:
             batch = [(key, None) for key in records.tombstones(group_id, group.data)]
             batch.append((group_key(group_id), group_value(image)))
             apply = partial(self._become_classic, group, decision, image)
+        position = None
+
+        def appended(first: int) -> None:
+            nonlocal position
+            position = first
+            apply(first)
+            if decision.reply.member_id in group.data.members:
+                group.unconfirmed[decision.reply.member_id] = first
 
         def respond(code: ErrorCode) -> None:
-            reply = decision.reply if code is ErrorCode.NONE else None
-            done(HeartbeatOutcome(write_error(code), reply))
+            done(_outcome(group, decision.reply, position, write_error(code)))
 
         partition = self._registry.partition_of(group_id)
-        self._journal.write(partition, batch, respond, subject=group_id, apply=apply)
+        self._journal.write(partition, batch, respond, subject=group_id, apply=appended)
+
+    def _confirm(
+        self, group: ConsumerGroup, reply: HeartbeatResult, done: Callable[[HeartbeatOutcome], None]
+    ) -> None:
+        """Pass a reply that needs no write to ``done``, once all earlier writes are replicated."""
+        position = group.unconfirmed.get(reply.member_id)
+
+        def respond(error: ErrorCode) -> None:
+            done(_outcome(group, reply, position, error))
+
+        self._journal.confirm(self._registry.partition_of(group.group_id), respond)
 
     def _apply_decision(
         self,
@@ -287,7 +312,7 @@ class ConsumerGroupManager:
         errors, decision = group.leave(leaves, self._registry.now())
 
         def written(outcome: HeartbeatOutcome) -> None:
-            done([error or outcome.error for error in errors])
+            done([outcome.error or error for error in errors])
 
         self._write(group, decision, None, written)
 
@@ -352,3 +377,14 @@ class ConsumerGroupManager:
         if isinstance(group, ConsumerGroup):
             return ErrorCode.NONE, group
         return ErrorCode.GROUP_ID_NOT_FOUND, None
+
+
+def _outcome(
+    group: ConsumerGroup, reply: HeartbeatResult, position: int | None, error: ErrorCode
+) -> HeartbeatOutcome:
+    """Return the outcome of a wait that covered the member's write at log ``position``."""
+    if error is not ErrorCode.NONE:
+        return HeartbeatOutcome(error)
+    if group.unconfirmed.get(reply.member_id) == position:
+        group.unconfirmed.pop(reply.member_id, None)
+    return HeartbeatOutcome(error, reply)

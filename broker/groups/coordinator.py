@@ -270,6 +270,7 @@ class GroupCoordinator:
         if replay.share_groups:
             self.shares.restore(owned, replay.share_groups)
         replay.deletion_markers.add_to(owned.deletions, self._topics.is_deleted)
+        self.offsets.on_loaded(owned)
         self.cleanup.on_loaded(owned)
         if owned.strays:
             log.warning(
@@ -427,20 +428,31 @@ class GroupCoordinator:
         """Handle LeaveGroup.
 
         ``done`` receives a top-level error code and, if that is NONE, an error code for each
-        member.
+        member. A classic group that keeps members stores nothing before its next assignment, so
+        that response does not wait for replication.
         """
         error = self.registry.status(group_id)
-        group = self.registry.find(group_id) if error is ErrorCode.NONE else None
         if error is not ErrorCode.NONE:
             done(error, [])
-        elif group is None:
-            done(error, [ErrorCode.UNKNOWN_MEMBER_ID for _ in leaves])
-        elif isinstance(group, ConsumerGroup):
+            return
+        group = self.registry.find(group_id)
+        if isinstance(group, ConsumerGroup):
             self.consumers.leave(group, leaves, partial(done, ErrorCode.NONE))
-        else:
+            return
+        errors = [ErrorCode.UNKNOWN_MEMBER_ID for _ in leaves]
+        if group is not None:
             error, errors, effects = group.leave(leaves, self.registry.now())
             self.run(group, effects)
-            done(error, errors)
+
+        def respond(code: ErrorCode) -> None:
+            done(code, [] if code else errors)
+
+        is_empty = group is None or group.state is GroupState.EMPTY
+        may_be_retry = ErrorCode.UNKNOWN_MEMBER_ID in errors
+        if is_empty or may_be_retry:
+            self._journal.confirm(self.registry.partition_of(group_id), respond)
+        else:
+            respond(error)
 
     def rebalance(self, group_id: str, reason: str) -> ErrorCode:
         """Start a rebalance that no member has asked for. The test fixture uses this."""
@@ -509,12 +521,16 @@ class GroupCoordinator:
                 effect.callback(effect.result)
 
     def _store(self, group: ClassicGroup, effect: StoreGroup) -> None:
-        def done(code: ErrorCode) -> None:
-            self.run(group, group.stored(effect.ticket, write_error(code), self.registry.now()))
+        def done(code: ErrorCode, is_overdue: bool = False) -> None:
+            now = self.registry.now()
+            self.run(group, group.stored(effect.ticket, write_error(code), now, is_overdue))
 
-        record = (records.group_key(group.group_id), records.group_value(effect.image))
         self._journal.write(
-            self.registry.partition_of(group.group_id), [record], done, subject=group.group_id
+            self.registry.partition_of(group.group_id),
+            [(records.group_key(group.group_id), records.group_value(effect.image))],
+            done,
+            subject=group.group_id,
+            on_overdue=partial(done, is_overdue=True),
         )
 
     def _on_due(self, group_id: str) -> None:

@@ -132,6 +132,7 @@ class GroupPartition(OwnedPartition):
         "_in_transactions",
         "deletions",
         "groups",
+        "is_replicated",
         "share_groups",
         "share_partitions",
         "strays",
@@ -144,6 +145,8 @@ class GroupPartition(OwnedPartition):
         self.share_groups: dict[str, ShareGroup] = {}  # these have no committed offsets
         self.strays: dict[str, LoadedGroup] = {}  # stored here, but hashed to another partition
         self.share_partitions = 0  # the total of all share groups
+        self.is_replicated = False
+        """Whether all loaded records are known to be replicated. Only commits with acks=1 ask."""
         self.deletions: dict[TopicPartition, int] = {}
         """The partitions of deleted topics that groups may still have offsets for.
 

@@ -11,6 +11,7 @@ from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
 from kavka.broker.groups.offsets.committed import LOG_END, CommittedOffset
+from kavka.broker.groups.overdue_commits import OverdueCommits, PlacedCommit
 from kavka.broker.synced_topics import AnySynced
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -71,6 +72,17 @@ class OffsetManager:
         self._registry = registry
         self._journal = journal
         self._settings = registry.settings
+        self._overdue = OverdueCommits(journal)
+        self._overdue_markers: set[tuple[int, int]] = set()  # log partition and producer id
+
+    def on_loaded(self, owned: GroupPartition) -> None:
+        """Find out when a loaded partition is replicated, if commits may skip that wait."""
+
+        def settled(code: ErrorCode) -> None:
+            owned.is_replicated = code is ErrorCode.NONE
+
+        if self._settings.commit_required_acks != ACKS_ALL:
+            self._journal.when_settled(owned.index, settled)
 
     # -- committing -------------------------------------------------------------------------
 
@@ -209,12 +221,14 @@ class OffsetManager:
             sync = not all(is_forward(partition, value.offset) for partition, value in offsets)
         else:
             sync = self._any_synced(partition for partition, _ in offsets)
+        # The loaded offset can be a rewind that is not replicated, and this commit its retry.
+        may_skip_if_lost = sync or not owned.is_replicated
         acks_all = (
             producer is not None
             or self._settings.commit_required_acks == ACKS_ALL
-            or (sync and self._any_synced(partition for partition, _ in offsets))
+            or (may_skip_if_lost and self._any_synced(partition for partition, _ in offsets))
         )
-        placed: list[tuple[TopicPartition, CommittedOffset, int]] = []
+        placed: list[PlacedCommit] = []
 
         def apply(first: int) -> None:
             placed.extend((*offset, position) for position, offset in enumerate(offsets, first))
@@ -243,12 +257,19 @@ class OffsetManager:
                         group.offsets.discard(partition, position)
             done(results)
 
+        def on_overdue(code: ErrorCode) -> None:
+            if producer is None:  # otherwise the offsets are pending until their marker
+                self._overdue.add(owned.index, group.offsets, placed)
+            results.update((partition, commit_error(code)) for partition, _ in offsets)
+            done(results)
+
         self._journal.write(
             owned.index,
             batch,
             respond,
             subject=group.group_id,
             apply=apply,
+            on_overdue=on_overdue,
             producer=producer,
             acks_all=acks_all,
             sync=sync,
@@ -346,6 +367,24 @@ class OffsetManager:
         owned = self._registry.partition(partition)
         if owned is not None:
             owned.end_transaction(producer_id, committed, marker_offset)
+
+    def end_transaction_when_replicated(
+        self, partition: int, producer_id: int, committed: bool, marker_offset: int
+    ) -> None:
+        """Work like :meth:`end_transaction` once an overdue marker is replicated.
+
+        The marker's retries add no wait, because it is the first marker that ends the transaction.
+        """
+        key = partition, producer_id
+
+        def settled(code: ErrorCode) -> None:
+            self._overdue_markers.remove(key)
+            if code is ErrorCode.NONE:
+                self.end_transaction(partition, producer_id, committed, marker_offset)
+
+        if key not in self._overdue_markers:
+            self._overdue_markers.add(key)
+            self._journal.when_settled(partition, settled)
 
 
 def _fits_record(metadata: str) -> bool:

@@ -7,6 +7,7 @@ from kavka.broker.coordination.journal import Journal
 from kavka.broker.groups.consumer.member import JOIN_EPOCH, LEAVE_EPOCH
 from kavka.broker.groups.consumer.messages import HeartbeatOutcome
 from kavka.broker.groups.consumer.topics import TopicSource
+from kavka.broker.groups.leaving import confirming_absence
 from kavka.broker.groups.loading import GroupPartition
 from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.share.group import ShareGroup, ShareHeartbeat, ShareTimeouts
@@ -46,6 +47,7 @@ class ShareGroupManager:
         services: ShareServices,
     ) -> None:
         self._registry = registry
+        self._journal = journal
         self._topics = topics
         self._admits_member = admits_member
         self._services = services
@@ -73,9 +75,11 @@ class ShareGroupManager:
     ) -> None:
         """Handle a ShareGroupHeartbeat request, and call ``done`` with the outcome.
 
-        If the heartbeat changes the group or returns an assignment, ``done`` is called only after
-        the group's records are replicated.
+        If the heartbeat changes the group, returns an assignment or asks to leave, ``done`` is
+        called only after the group's records are replicated.
         """
+        if beat.epoch == LEAVE_EPOCH:
+            done = confirming_absence(self._registry, self._journal, group_id, done)
         now = self._registry.now()
         timeouts = self._services.timeouts(group_id)
         try:

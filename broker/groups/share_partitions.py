@@ -87,7 +87,7 @@ class SharePartitions:
         Raises NON_EMPTY_GROUP if the group already has members.
         """
         async with self._exclusive(group_id) as operations:
-            group = self._store.find(group_id, create=create)
+            group = await self._store.find_to_change(group_id, create=create)
             if group.data.members:
                 raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "The group is not empty.")
             operations.blocks_joins = True

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 
 from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.state_log import write_error
@@ -79,7 +80,7 @@ class ShareGroupStore:
             batch = [stored.encode(*record) for record in change.records]
             self._journal.write(partition, batch, respond, subject=group_id, apply=apply, sync=sync)
         else:
-            self._journal.when_all_replicated(partition, respond)
+            self._journal.confirm(partition, done)
 
     async def commit(self, group: ShareGroup, change: Change) -> None:
         """Write and apply the records of ``change``, and wait until they are flushed.
@@ -87,14 +88,32 @@ class ShareGroupStore:
         A group that lost the list of its initialized partitions would reset their start offsets.
         Raises KafkaError if the write fails or the group is unloaded meanwhile.
         """
-        written: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
-
-        def done(code: ErrorCode) -> None:
-            if not written.cancelled():
-                written.set_result(code)
-
-        self.write(group, change, done, sync=True)
-        if (code := await written) is not ErrorCode.NONE:
-            raise KafkaError(code)
+        await _completion(partial(self.write, group, change, sync=True))
         if not change.removes_group:
             self.require_current(group)
+
+    async def find_to_change(self, group_id: str, *, create: bool) -> ShareGroup:
+        """Work like :meth:`find`, but report a missing group only once the log is replicated.
+
+        The caller may be repeating a deletion that a failover could still undo.
+        """
+        try:
+            return self.find(group_id, create=create)
+        except KafkaError as error:
+            if error.code is ErrorCode.GROUP_ID_NOT_FOUND:
+                partition = self._registry.partition_of(group_id)
+                await _completion(partial(self._journal.confirm, partition))
+            raise
+
+
+async def _completion(start: Callable[[Callable[[ErrorCode], None]], None]) -> None:
+    """Call ``start`` with a callback, and wait for its call. Raises KafkaError for an error."""
+    finished: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
+
+    def done(code: ErrorCode) -> None:
+        if not finished.cancelled():
+            finished.set_result(code)
+
+    start(done)
+    if (code := await finished) is not ErrorCode.NONE:
+        raise KafkaError(code)

@@ -105,15 +105,14 @@ def _commit(
 ) -> None:
     def keep_waiting(code: ErrorCode) -> None:
         # The copy is already served. An original that stayed would undo the group's deletion.
-        has_copy = stray.copied_to is home and registry.partition(home.index) is home
-        if code is ErrorCode.REQUEST_TIMED_OUT and has_copy:
-            journal.when_all_replicated(home.index, keep_waiting)
+        if registry.partition(home.index) is home:
+            journal.when_settled(home.index, done)
         else:
             done(code)
 
     if not offsets or stray.copied_to is home:  # a second copy would undo deletions since the first
         stray.copied_to = home
-        journal.when_all_replicated(home.index, keep_waiting)
+        journal.when_settled(home.index, done)
         return
     group = registry.find_or_create(group_id)
 
@@ -132,7 +131,9 @@ def _commit(
         (records.offset_key(group_id, partition), records.offset_value(value))
         for partition, value in offsets
     ]
-    journal.write(home.index, batch, keep_waiting, subject=group_id, apply=apply, sync=True)
+    journal.write(
+        home.index, batch, done, subject=group_id, apply=apply, on_overdue=keep_waiting, sync=True
+    )
 
 
 def _delete(

@@ -572,8 +572,18 @@ class TransactionCoordinator:
             records.transaction_headers(image),
         )
         stored = partial(self._stored, owned, transaction)
+
+        def on_overdue(code: ErrorCode) -> None:
+            self.run(owned, transaction, transaction.overdue(write_error(code)))
+            self._journal.when_settled(owned.index, stored)
+
         self._journal.write(
-            owned.index, [record], stored, subject=transactional_id, sync=image.needs_sync
+            owned.index,
+            [record],
+            stored,
+            subject=transactional_id,
+            on_overdue=on_overdue,
+            sync=image.needs_sync,
         )
 
     def _stored(

@@ -125,7 +125,13 @@ class TransactionExpiration:
             (records.transaction_key(transaction.transactional_id), None) for transaction in expired
         ]
         written = partial(self._on_tombstones_written, owned, expired)
-        self._journal.write(owned.index, tombstones, written, subject=expired[0].transactional_id)
+        self._journal.write(
+            owned.index,
+            tombstones,
+            written,
+            subject=expired[0].transactional_id,
+            on_overdue=lambda _: self._journal.when_settled(owned.index, written),
+        )
 
     def _on_tombstones_written(
         self, owned: TransactionPartition, expired: list[Transaction], code: ErrorCode

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Mapping
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
+from kavka.broker.coordination.journal import OVERDUE_ERRORS
 from kavka.broker.transactions.model import TRANSACTION_V2
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import set_sync_flag
@@ -26,6 +27,11 @@ class TransactionalOffsets(Protocol):
         self, partition: int, producer_id: int, committed: bool, marker_offset: int
     ) -> None:
         """Commit or abort a producer's pending offsets."""
+
+    def end_transaction_when_replicated(
+        self, partition: int, producer_id: int, committed: bool, marker_offset: int
+    ) -> None:
+        """Commit or abort them later, because the wait for their marker has failed."""
 
 
 class TxnMarker(NamedTuple):
@@ -111,8 +117,16 @@ class MarkerWriter:
             return
 
         def replicated(code: ErrorCode) -> None:
-            if code is ErrorCode.NONE and topic == GROUP_METADATA_TOPIC:
-                self._offsets.end_transaction(index, marker.producer_id, marker.committed, offset)
+            if topic == GROUP_METADATA_TOPIC:
+                self._end_offsets(index, marker, offset, code)
             record_result(target, code)
 
         self._replicas.when_replicated(topic, index, offset + 1, self._timeout_ms, replicated)
+
+    def _end_offsets(self, index: int, marker: TxnMarker, offset: int, code: ErrorCode) -> None:
+        """Pass a marker on to the group coordinator. ``code`` is the outcome of its replication."""
+        producer_id, committed = marker.producer_id, marker.committed
+        if code is ErrorCode.NONE:
+            self._offsets.end_transaction(index, producer_id, committed, offset)
+        elif code in OVERDUE_ERRORS:
+            self._offsets.end_transaction_when_replicated(index, producer_id, committed, offset)

@@ -4,8 +4,8 @@ The state machine does no I/O and reads no clock; its methods return effects for
 execute. Every change is written before it takes effect: a method returns the next image in a
 :class:`StoreTransaction` effect, and :meth:`Transaction.stored` makes that image current and
 responds. Meanwhile other requests get CONCURRENT_TRANSACTIONS, so at most one change is pending. A
-failed write leaves the state unchanged. If its record reached the log anyway, either the next
-record overrides it, or a reload finds a decision that no response has contradicted.
+failed write leaves the state unchanged. A write that has only timed out is still in the log, so its
+client gets the error, and the change stays pending (:meth:`Transaction.overdue`).
 
 Two-phase commit: AddPartitionsToTxn makes a transaction ONGOING. EndTxn, the transaction timeout,
 or another producer's InitProducerId decides the outcome with a PREPARE_COMMIT or PREPARE_ABORT
@@ -422,6 +422,13 @@ class Transaction:
         )
         self._pending = _Pending(image, callback, success, last)
         return [StoreTransaction(image)]
+
+    def overdue(self, error: ErrorCode) -> list[TransactionEffect]:
+        """Respond with ``error``, and keep the change pending until :meth:`stored` is called."""
+        assert self._pending is not None
+        callback = self._pending.callback
+        self._pending = self._pending._replace(callback=None)
+        return [] if callback is None else [RespondToProducer(callback, ProducerResult(error))]
 
     def stored(self, error: ErrorCode) -> list[TransactionEffect]:
         """Finish the pending state change, now that writing its record has succeeded or failed.

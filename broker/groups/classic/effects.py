@@ -49,7 +49,15 @@ The action is to send a response, to write the group metadata, or to add a :clas
 to the rebalance history.
 """
 
-WhenStored: TypeAlias = Callable[[ErrorCode, Moment], None]
+
+class StoreOutcome(NamedTuple):
+    """The outcome of a write of the group metadata. An overdue write failed, but is in the log."""
+
+    error: ErrorCode
+    is_overdue: bool
+
+
+WhenStored: TypeAlias = Callable[[StoreOutcome, Moment], None]
 
 
 class EffectQueue:

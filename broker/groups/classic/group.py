@@ -42,7 +42,7 @@ import math
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from kavka.broker.groups.classic.effects import EffectQueue, GroupEffect
+from kavka.broker.groups.classic.effects import EffectQueue, GroupEffect, StoreOutcome
 from kavka.broker.groups.classic.membership import ClassicMember, ClassicMembership
 from kavka.broker.groups.classic.rebalancer import Rebalancer
 from kavka.broker.groups.classic.static_members import StaticRejoin
@@ -323,7 +323,9 @@ class ClassicGroup:
         self._rebalancer.sync(sync, callback, now)
         return self._effects.take()
 
-    def stored(self, ticket: int, error: ErrorCode, now: Moment) -> list[GroupEffect]:
+    def stored(
+        self, ticket: int, error: ErrorCode, now: Moment, is_overdue: bool = False
+    ) -> list[GroupEffect]:
         """Continue after the write of the group metadata has succeeded or failed.
 
         ``ticket`` identifies the :class:`StoreGroup` that asked for the write. Returns the
@@ -331,7 +333,7 @@ class ClassicGroup:
         """
         when_stored = self._effects.when_stored(ticket)
         if self.state is not GroupState.DEAD:
-            when_stored(error, now)
+            when_stored(StoreOutcome(error, is_overdue), now)
         return self._effects.take()
 
     # -- heartbeats, offset commits and timeouts -----------------------------------------------

@@ -7,7 +7,7 @@ import math
 from functools import partial
 from typing import Final
 
-from kavka.broker.groups.classic.effects import EffectQueue
+from kavka.broker.groups.classic.effects import EffectQueue, StoreOutcome
 from kavka.broker.groups.classic.membership import ClassicMember, ClassicMembership
 from kavka.broker.groups.model import (
     GroupImage,
@@ -214,14 +214,14 @@ class Rebalancer:
         log.info("Group became empty group=%.128s generation=%d", self._group_id, self.generation)
         self._effects.store(self.image(), self._empty_group_stored)
 
-    def _empty_group_stored(self, error: ErrorCode, now: Moment) -> None:
-        if error is not ErrorCode.NONE:
+    def _empty_group_stored(self, outcome: StoreOutcome, now: Moment) -> None:
+        if outcome.error is not ErrorCode.NONE:
             # No retry is needed. A failover would restore the previous generation, whose members
             # would then hit their session timeout.
             log.warning(
                 "Failed to store the metadata of a group that became empty group=%.128s error=%s",
                 self._group_id,
-                error.name,
+                outcome.error.name,
             )
 
     # -- new generation ------------------------------------------------------------------------
@@ -339,13 +339,13 @@ class Rebalancer:
         )
 
     def _assignment_stored(
-        self, generation: int, assignments: dict[str, bytes], error: ErrorCode, now: Moment
+        self, generation: int, assignments: dict[str, bytes], outcome: StoreOutcome, now: Moment
     ) -> None:
         if self.state is not GroupState.COMPLETING or self.generation != generation:
             return  # a new rebalance has started in the meantime
-        if error is not ErrorCode.NONE:
-            self._abandon_assignment(error, now)
-            self.begin(now, f"assignment could not be stored ({error.name})", None)
+        if outcome.error is not ErrorCode.NONE:
+            self._abandon_assignment(outcome.error, now)
+            self.begin(now, f"assignment could not be stored ({outcome.error.name})", None)
             return
         self._transition(GroupState.STABLE, now)
         for member in self._members:

@@ -7,7 +7,7 @@ changes the selected protocol or its subscription, or partitions are waiting for
 
 from typing import Final
 
-from kavka.broker.groups.classic.effects import EffectQueue
+from kavka.broker.groups.classic.effects import EffectQueue, StoreOutcome
 from kavka.broker.groups.classic.membership import ClassicMember, ClassicMembership
 from kavka.broker.groups.classic.rebalancer import Rebalancer
 from kavka.broker.groups.consumer.topics import TopicSource
@@ -31,7 +31,7 @@ class StaticRejoin:
     """The replacement of a static member by a new process that has the same instance id.
 
     The object keeps the member's old id and metadata, so that the replacement can be undone if
-    writing the group metadata fails.
+    the group metadata does not reach the log.
     """
 
     __slots__ = (
@@ -137,7 +137,7 @@ class StaticRejoin:
             for index in range(topic.partitions)
         )
 
-    def _stored(self, error: ErrorCode, now: Moment) -> None:
+    def _stored(self, outcome: StoreOutcome, now: Moment) -> None:
         member = self._member
         if (
             member.join_callback is not self._callback
@@ -145,12 +145,13 @@ class StaticRejoin:
             or self._rebalancer.generation != self._generation
         ):
             return  # superseded by a rebalance or another rejoin, which sends the response
-        if error is ErrorCode.NONE:
+        if outcome.error is ErrorCode.NONE:
             self._effects.respond_held_join(member, self._result())
         else:
-            self._members.update(member, *self._previous_metadata)
-            self._members.rename(member, self._old_id)
-            self._effects.respond_held_join(member, JoinResult(error, ""))
+            if not outcome.is_overdue:  # otherwise a reload would have the new id
+                self._members.update(member, *self._previous_metadata)
+                self._members.rename(member, self._old_id)
+            self._effects.respond_held_join(member, JoinResult(outcome.error, ""))
         self._members.restart_session(member, now.seconds)
 
     def _result(self) -> JoinResult:

@@ -75,6 +75,7 @@ class ConsumerGroup:
         "group_id",
         "offsets",
         "unannounced",
+        "unconfirmed",
     )
 
     def __init__(
@@ -99,6 +100,8 @@ class ConsumerGroup:
         )
         self._regexes = RegexResolver()
         self.unannounced: set[str] = set()  # members whose assignment changed between heartbeats
+        # The log position of each member's last write, until that is known to be replicated.
+        self.unconfirmed: dict[str, int] = {}
         # Cache of (metadata version, topic names, hash). Both inputs rarely change.
         self._hash_cache: tuple[int, frozenset[str], int] = (-1, frozenset(), 0)
         for member in self.data.members.values():
@@ -406,6 +409,8 @@ class ConsumerGroup:
         if decision.updates:
             self._deadlines.keep(self.data.members)
             self._regexes.keep(self.data.members)
+            members = self.data.members
+            self.unconfirmed = {m: at for m, at in self.unconfirmed.items() if m in members}
         member = None if beat is None else self.data.members.get(beat.member_id)
         if beat is not None and member is not None:
             self.unannounced.discard(member.member_id)
@@ -414,6 +419,14 @@ class ConsumerGroup:
             if member.classic is not None:
                 self._deadlines.clear_action(member.member_id)  # the member has rejoined
                 self._deadlines.expect(member, PendingAction.SYNC, now.seconds)
+
+    def may_be_retry(self, beat: HeartbeatParams, reply: HeartbeatResult) -> bool:
+        """Return whether a heartbeat that changes nothing may repeat an unreplicated one.
+
+        The epochs reveal that even if an earlier coordinator wrote the first one.
+        """
+        has_missed_response = reply.epoch != beat.epoch
+        return has_missed_response or beat.member_id in self.unconfirmed
 
     def keep_alive(self, member_id: str, now: Moment) -> None:
         """Restart a member's session timeout. Does nothing if ``member_id`` is not in the group.

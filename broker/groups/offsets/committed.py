@@ -147,8 +147,17 @@ class GroupOffsets:
             self.put(partition, value, position)
 
     def discard(self, partition: TopicPartition, position: int) -> None:
-        """Discard the in-flight commit at ``position``, whose replication failed."""
+        """Discard the in-flight commit at ``position``, whose log is offline or no longer led."""
         self._remove_in_flight(partition, position)
+
+    def supersede(self, partition: TopicPartition, earlier: int, later: int) -> None:
+        """Let the in-flight commit at position ``later`` stand for that at ``earlier`` too.
+
+        A failover can keep only the earlier one, so its offset still counts for :meth:`highest`.
+        """
+        positions = self._in_flight.get(partition, {})
+        if earlier in positions:  # otherwise a tombstone has removed it
+            positions[later] = max(positions[later], positions.pop(earlier))
 
     def _remove_in_flight(self, partition: TopicPartition, position: int) -> bool:
         positions = self._in_flight.get(partition)

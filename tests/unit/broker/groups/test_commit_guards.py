@@ -77,7 +77,7 @@ def test_a_late_marker_leaves_the_next_transaction_to_its_own_marker() -> None:
     assert harness.fetch(partition=T1) == 2
 
 
-def test_a_commit_that_is_not_replicated_leaves_no_pending_offset() -> None:
+def test_a_commit_that_timed_out_is_pending_until_it_is_replicated() -> None:
     harness = Harness()
     harness.commit(1)
     harness.log.replicates = False
@@ -85,8 +85,11 @@ def test_a_commit_that_is_not_replicated_leaves_no_pending_offset() -> None:
     offsets = harness.groups.registry.find("g").offsets
     assert offsets.is_unstable(T0)
     harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
-    assert not offsets.is_unstable(T0)
+    assert offsets.is_unstable(T0)
     assert harness.fetch() == 1
+    harness.log.replicate()
+    assert not offsets.is_unstable(T0)
+    assert harness.fetch() == 2
 
 
 def test_a_commit_with_one_ack_does_not_wait_for_replication() -> None:

@@ -262,7 +262,8 @@ class Schedules(RuleBasedStateMachine):
     def leave(self, number: int, by_instance: bool) -> None:
         client = self.clients[number]
         leave = LeavingMember("" if by_instance else client.member_id, client.instance_id)
-        _, errors = self.harness.leave(GROUP, [leave])
+        errors: list[ErrorCode] = []  # stays empty while the response waits for replication
+        self.harness.groups.leave(GROUP, [leave], lambda _, codes: errors.extend(codes))
         if errors == [ErrorCode.NONE]:
             group = self.group
             assert group is not None

@@ -194,8 +194,11 @@ def test_replication_timeout_fails_the_request() -> None:
     harness.transactions.end("x", identity, True, responses.append)
     harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
     assert responses == [ProducerResult(ErrorCode.COORDINATOR_NOT_AVAILABLE)]
+    assert harness.end(identity, True) is ErrorCode.CONCURRENT_TRANSACTIONS
     assert harness.leaders.written == []
     harness.log.replicates = True
+    harness.log.replicate()
+    assert len(responses) == 1
     assert harness.end(identity, True) is NONE
     assert harness.state() == "CompleteCommit"
 
