@@ -3,13 +3,21 @@
 A coordinator is created by the first request for it, or when this broker first leads a partition of
 its topic. A broker that uses neither groups nor transactions never imports their code, so it starts
 faster and uses less memory.
+
+That import needs descriptors. If an election finds none, the creation is retried with a backoff.
 """
 
+import asyncio
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
 
+from kavka.broker.coordination.shortages import is_shortage, retry_seconds
+from kavka.runtime.loggers import get_logger
+
 if TYPE_CHECKING:
     from kavka.replication.replicas.replica_manager import ReplicaManager
+
+log = get_logger("kavka.server")
 
 
 class CoordinatorLifecycle(Protocol):
@@ -41,6 +49,8 @@ class OnDemandCoordinator(Generic[C]):
         self._make = make
         self._coordinator: C | None = None
         self._started = False
+        self._elections: dict[int, int] = {}  # leader epochs by partition, until it is created
+        self._retry: asyncio.TimerHandle | None = None
 
     @property
     def if_created(self) -> C | None:
@@ -56,6 +66,9 @@ class OnDemandCoordinator(Generic[C]):
             self._coordinator = self._make()
             if self._started:
                 self._coordinator.start()
+            elections, self._elections = self._elections, {}
+            for partition, leader_epoch in elections.items():
+                self._coordinator.on_elected(partition, leader_epoch)
         return self._coordinator
 
     def start(self, replicas: "ReplicaManager", topic: str) -> None:
@@ -68,6 +81,7 @@ class OnDemandCoordinator(Generic[C]):
     def stop(self) -> None:
         """Stop the coordinator if it exists."""
         self._started = False
+        self._elections.clear()
         if self._coordinator is not None:
             self._coordinator.stop()
 
@@ -77,8 +91,28 @@ class OnDemandCoordinator(Generic[C]):
             await self._coordinator.loaded()
 
     def _on_elected(self, partition: int, leader_epoch: int) -> None:
-        self.get().on_elected(partition, leader_epoch)
+        if self._coordinator is not None:
+            self._coordinator.on_elected(partition, leader_epoch)
+            return
+        self._elections[partition] = leader_epoch
+        if self._retry is None:
+            self._create_for_elections(shortages=0)
+
+    def _create_for_elections(self, shortages: int) -> None:
+        self._retry = None
+        if not self._elections:
+            return
+        try:
+            self.get()
+        except OSError as error:
+            if not is_shortage(error):
+                raise
+            log.error("Failed to create a coordinator, retrying error=%s", error)
+            self._retry = asyncio.get_running_loop().call_later(
+                retry_seconds(shortages + 1), self._create_for_elections, shortages + 1
+            )
 
     def _on_resigned(self, partition: int) -> None:
+        self._elections.pop(partition, None)
         if self._coordinator is not None:
             self._coordinator.on_resigned(partition)

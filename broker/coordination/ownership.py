@@ -1,4 +1,4 @@
-"""Partition ownership and coordinator loading, for both groups and transactions.
+"""Partition ownership and coordinator loading, for all coordinators.
 
 A group id or transactional id belongs to the partition that it hashes to, and the leader of that
 partition is its coordinator. A new leader first replays the partition, and responds with
@@ -7,6 +7,9 @@ COORDINATOR_LOAD_IN_PROGRESS until that is done (Kafka's ``CoordinatorLoader``).
 Loading runs in a thread, in steps of a few milliseconds. The partitions take steps in rotation, so
 a small one does not wait for a large one. Only one step runs at a time: more threads would not be
 faster, and each would compete with the event loop for the interpreter lock.
+
+A load that meets a shortage, such as of descriptors, starts over after a backoff, and its partition
+still counts as loading. After any other error, only an election or a repair starts another load.
 """
 
 import logging
@@ -14,21 +17,17 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import lru_cache, partial
 from struct import unpack
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import Final, Generic, TypeVar
 
 from kavka.broker.coordination.replay import StateReplay
+from kavka.broker.coordination.shortages import is_shortage, retry_seconds
 from kavka.broker.coordination.state_log import StateLog, StateLogSlice
+from kavka.broker.coordination.timers import CallLater, Offload
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.clock import Clock
 
 STEP_BYTES: Final = 256 * 1024  # read in one step
 STEP_RECORDS: Final = 1_000  # decoded in one step
-
-Offload: TypeAlias = Callable[[Callable[[], int], Callable[[int | BaseException], None]], None]
-"""A function that runs work in a thread, and passes the result or exception to a callback.
-
-The callback runs on the event loop.
-"""
 
 
 def string_hash(text: str) -> int:
@@ -67,12 +66,13 @@ R = TypeVar("R", bound=StateReplay)
 class _Load(Generic[P, R]):
     """The progress of loading one partition."""
 
-    __slots__ = ("began", "offset", "owned", "replay")
+    __slots__ = ("began", "offset", "owned", "replay", "shortages")
 
-    def __init__(self, owned: P, replay: R, began: float) -> None:
+    def __init__(self, owned: P, replay: R, began: float, shortages: int) -> None:
         self.owned = owned
         self.replay = replay
         self.began = began
+        self.shortages = shortages  # that have ended earlier attempts
         self.offset = 0  # next offset to read
 
 
@@ -82,14 +82,15 @@ class PartitionOwnership(Generic[P, R]):
     ``new_partition`` creates a partition object from its index and leader epoch. ``new_replay``
     creates a :class:`StateReplay`, which rebuilds a partition's state from its records. When all
     records have been read, ``on_loaded`` receives the partition and the replay, and returns how
-    many groups or other entries were loaded. ``label`` names that kind of entry in log messages,
-    for example "Groups".
+    many groups or other entries were loaded. It may meet a shortage only before it changes any
+    state. ``label`` names that kind of entry in log messages, for example "Groups".
     """
 
     def __init__(
         self,
         log: StateLog,
         clock: Clock,
+        call_later: CallLater,
         offload: Offload,
         new_partition: Callable[[int, int], P],
         new_replay: Callable[[], R],
@@ -99,6 +100,7 @@ class PartitionOwnership(Generic[P, R]):
     ) -> None:
         self._log = log
         self._clock = clock
+        self._call_later = call_later
         self._offload = offload
         self._new_partition = new_partition
         self._new_replay = new_replay
@@ -136,8 +138,7 @@ class PartitionOwnership(Generic[P, R]):
             known.leader_epoch = leader_epoch
             return
         owned = self._owned[index] = self._new_partition(index, leader_epoch)
-        self._advance(_Load(owned, self._new_replay(), self._clock.monotonic()))
-        self._run_next_step()
+        self._begin(owned, shortages=0)
 
     def resigned(self, index: int) -> P | None:
         """Give up a partition. Return it for unloading, or None if it was not owned."""
@@ -149,6 +150,11 @@ class PartitionOwnership(Generic[P, R]):
 
     def _is_current(self, owned: P) -> bool:
         return self._owned.get(owned.index) is owned
+
+    def _begin(self, owned: P, shortages: int) -> None:
+        if self._is_current(owned):
+            self._advance(_Load(owned, self._new_replay(), self._clock.monotonic(), shortages))
+            self._run_next_step()
 
     def _advance(self, load: _Load[P, R]) -> None:
         """Queue the next chunk of a partition for loading in a thread, or finish the loading.
@@ -163,7 +169,7 @@ class PartitionOwnership(Generic[P, R]):
             offset = max(load.offset, first)
             part = self._log.read(index, offset, STEP_BYTES) if offset < end else None
         except KafkaError as error:
-            self._failed(load.owned, error)
+            self._failed(load, error)
             return
         if part is None and not load.replay.undecoded:
             self._loaded(load)
@@ -181,21 +187,30 @@ class PartitionOwnership(Generic[P, R]):
         self._is_stepping = False
         try:
             if isinstance(outcome, BaseException):
-                self._failed(load.owned, outcome)
-                is_damage = self._log.finds_damage(load.owned.index, load.offset, STEP_BYTES)
-                if isinstance(outcome, OSError) and not is_damage:
-                    self._log.unreadable(load.owned.index, outcome)
+                self._failed(load, outcome)
+                if not is_shortage(outcome):
+                    self._report_unreadable(load, outcome)
             elif self._is_current(load.owned):
                 load.offset = outcome
                 self._advance(load)
         finally:
             self._run_next_step()  # a failure of one partition must not stop the others
 
+    def _report_unreadable(self, load: _Load[P, R], error: BaseException) -> None:
+        is_damage = self._log.finds_damage(load.owned.index, load.offset, STEP_BYTES)
+        if isinstance(error, OSError) and not is_damage:
+            self._log.unreadable(load.owned.index, error)
+
     def _loaded(self, load: _Load[P, R]) -> None:
         owned = load.owned
         load.replay.finish()
         owned.loading = False
-        found = self._on_loaded(owned, load.replay)
+        try:
+            found = self._on_loaded(owned, load.replay)
+        except OSError as error:  # from the import of a module that is used for the first time
+            owned.loading = True
+            self._failed(load, error)
+            return
         if found:
             self._logger.info(
                 "%s loaded partition=%d found=%d ms=%d",
@@ -206,8 +221,16 @@ class PartitionOwnership(Generic[P, R]):
             )
         self._notify_if_idle()
 
-    def _failed(self, owned: P, error: BaseException) -> None:
+    def _failed(self, load: _Load[P, R], error: BaseException) -> None:
+        owned = load.owned
         if not self._is_current(owned):
+            return
+        if is_shortage(error):
+            self._logger.error(
+                "%s failed to load, retrying partition=%d error=%s", self._label, owned.index, error
+            )
+            shortages = load.shortages + 1
+            self._call_later(retry_seconds(shortages), partial(self._begin, owned, shortages))
             return
         owned.loading = False
         owned.failed = True

@@ -9,6 +9,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
+# Otherwise the first wait would import it, which fails if descriptors are short at that moment.
+import kavka.replication.partitions.delayed_append  # noqa: F401
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.damage import damage_in
 from kavka.storage.log.verification import confirm, screen_slice

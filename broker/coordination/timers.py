@@ -9,9 +9,8 @@ nothing is due yet.
 import asyncio
 import heapq
 from collections.abc import Callable, KeysView
-from typing import Final, Protocol
+from typing import Final, Protocol, TypeAlias
 
-from kavka.broker.coordination.ownership import Offload
 from kavka.runtime.clock import Clock
 
 _DUE_AT_ONCE: Final = (
@@ -27,6 +26,12 @@ class TimerHandle(Protocol):
 
 CallLater = Callable[[float, Callable[[], None]], TimerHandle]
 """Signature of ``loop.call_later``: a delay in seconds and a callback without arguments."""
+
+Offload: TypeAlias = Callable[[Callable[[], int], Callable[[int | BaseException], None]], None]
+"""A function that runs work in a thread, and passes the result or exception to a callback.
+
+The callback runs on the event loop.
+"""
 
 
 class DeadlineTimer:

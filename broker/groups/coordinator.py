@@ -15,9 +15,15 @@ from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from kavka.broker.coordination.journal import Journal
-from kavka.broker.coordination.ownership import Offload, PartitionOwnership
+from kavka.broker.coordination.ownership import PartitionOwnership
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
-from kavka.broker.coordination.timers import CallLater, DeadlineTimer, call_later_on, offload_from
+from kavka.broker.coordination.timers import (
+    CallLater,
+    Offload,
+    DeadlineTimer,
+    call_later_on,
+    offload_from,
+)
 from kavka.broker.coordination.work_queue import Job, WorkQueue
 from kavka.broker.groups import records, stray_groups
 from kavka.broker.groups.classic.effects import GroupEffect, RespondToJoin, StoreGroup
@@ -120,6 +126,7 @@ class GroupCoordinator:
         self._owned = PartitionOwnership(
             log=offsets_log,
             clock=clock,
+            call_later=call_later,
             offload=offload,
             new_partition=GroupPartition,
             new_replay=GroupReplay,
@@ -244,6 +251,8 @@ class GroupCoordinator:
             self._unloaded.add(_free(groups))
 
     def _build_groups(self, owned: GroupPartition, replay: GroupReplay) -> int:
+        if replay.share_groups:  # first, because it imports modules, which can meet a shortage
+            self.shares.restore(owned, replay.share_groups)
         now = self.registry.now()
         for group_id, loaded in replay.groups.items():
             if not loaded.exists:
@@ -267,8 +276,6 @@ class GroupCoordinator:
             if isinstance(group, ClassicGroup) and loaded.image and loaded.image.lacks_leader:
                 self.run(group, group.rebalance(now, "protocol switched to classic", None))
         owned.synced_transactions = replay.synced_transactions
-        if replay.share_groups:
-            self.shares.restore(owned, replay.share_groups)
         replay.deletion_markers.add_to(owned.deletions, self._topics.is_deleted)
         self.offsets.on_loaded(owned)
         self.cleanup.on_loaded(owned)

@@ -15,9 +15,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.broker.coordination.journal import Journal
-from kavka.broker.coordination.ownership import Offload, PartitionOwnership, partition_for
+from kavka.broker.coordination.ownership import PartitionOwnership, partition_for
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
-from kavka.broker.coordination.timers import CallLater, call_later_on, offload_from
+from kavka.broker.coordination.timers import CallLater, Offload, call_later_on, offload_from
 from kavka.broker.coordination.work_queue import WorkQueue
 from kavka.broker.synced_topics import AnySynced, none_synced
 from kavka.broker.transactions import records
@@ -117,6 +117,7 @@ class TransactionCoordinator:
         self._owned = PartitionOwnership(
             log=state_log,
             clock=clock,
+            call_later=call_later,
             offload=offload,
             new_partition=TransactionPartition,
             new_replay=TransactionReplay,

@@ -12,8 +12,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.broker.coordination.journal import Journal, KeyValue
-from kavka.broker.coordination.ownership import Offload, PartitionOwnership
-from kavka.broker.coordination.timers import CallLater, TimerHandle, call_later_on, offload_from
+from kavka.broker.coordination.ownership import PartitionOwnership
+from kavka.broker.coordination.timers import (
+    CallLater,
+    Offload,
+    TimerHandle,
+    call_later_on,
+    offload_from,
+)
 from kavka.broker.share.state.model import (
     ACKNOWLEDGED,
     ARCHIVED,
@@ -99,6 +105,7 @@ class ShareCoordinator:
         self._owned = PartitionOwnership(
             log=state_log,
             clock=clock,
+            call_later=call_later,
             offload=offload,
             new_partition=StatePartition,
             new_replay=ShareStateReplay,

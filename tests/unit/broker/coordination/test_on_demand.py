@@ -1,6 +1,10 @@
 """Lazy creation of a coordinator."""
 
+import asyncio
+import errno
 from typing import Any
+
+import pytest
 
 from kavka.broker.coordination.on_demand import OnDemandCoordinator
 
@@ -34,11 +38,14 @@ class Harness:
 
     def __init__(self) -> None:
         self.made: list[Recorded] = []
+        self.failures: list[int] = []  # the error numbers of the next attempts to create it
         self.on_demand = OnDemandCoordinator(self._make)
         replicas: Any = self  # implements only the methods that are called
         self._start = lambda: self.on_demand.start(replicas, TOPIC)
 
     def _make(self) -> Recorded:
+        if self.failures:
+            raise OSError(self.failures.pop(), "a module cannot be read")
         self.made.append(Recorded())
         return self.made[-1]
 
@@ -83,3 +90,29 @@ def test_a_coordinator_created_after_shutdown_does_not_start() -> None:
     harness.start()
     harness.on_demand.stop()
     assert harness.on_demand.get().calls == []
+
+
+def test_elections_wait_for_a_coordinator_that_lacks_descriptors_for_its_import() -> None:
+    async def elect() -> None:
+        harness.elected(3, 7)
+        harness.elected(4, 7)
+        harness.elected(4, 8)
+        harness.resigned(3)
+        async with asyncio.timeout(30):
+            while not harness.made:
+                await asyncio.sleep(0.01)
+
+    harness = Harness()
+    harness.failures = [errno.EMFILE] * 2
+    harness.start()
+    asyncio.run(elect())
+    (made,) = harness.made
+    assert made.calls == ["start", ("elected", 4, 8)]
+
+
+def test_an_election_fails_if_the_import_fails_for_another_reason() -> None:
+    harness = Harness()
+    harness.failures = [errno.EIO]
+    harness.start()
+    with pytest.raises(OSError, match="cannot be read"):
+        harness.elected(3, 7)
