@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from kavka.broker.coordination import internal_topics
 from kavka.broker.coordination.on_demand import OnDemandCoordinator
-from kavka.broker.fetch.followers import FollowerFetches
 from kavka.broker.fetch.repeats import RepeatedFetches
 from kavka.broker.fetch.sessions import FetchSessions
+from kavka.broker.fetch.waiting import WaitingFetches
 from kavka.broker.requests.conversions import Conversions
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.dispatch import Dispatcher, client_versions, features, has_topic_ids
@@ -88,7 +88,6 @@ class Broker:
         "dispatcher",
         "features",
         "fetch_sessions",
-        "follower_fetches",
         "groups_on_demand",
         "is_console_running",
         "listeners",
@@ -120,6 +119,7 @@ class Broker:
         "tls",
         "transaction_verifier",
         "transactions_on_demand",
+        "waiting_fetches",
     )
 
     def __init__(
@@ -182,7 +182,7 @@ class Broker:
 
         self.purgatory = replicas.purgatory
         self.advertised_endpoints: Mapping[str, tuple[str, int]] = listeners.endpoints
-        self.follower_fetches = FollowerFetches(replicas.purgatory)
+        self.waiting_fetches = WaitingFetches(replicas.purgatory)
         slots = config.get_int("max.incremental.fetch.session.cache.slots")
         self.fetch_sessions = FetchSessions(slots, clock, rng)
         self.repeated_fetches = RepeatedFetches(self.fetch_sessions, clock)

@@ -127,14 +127,13 @@ class DelayedFetch(DelayedOperation):
         changes = self._context.changes
         keys = self._partitions if changes is None else (changes.group,)
         pending.since = broker.purgatory.park(self, keys, self._body.max_wait_ms / 1000)
-        if options.replica_id >= 0:
-            broker.follower_fetches.track(options.request.connection, self)
+        broker.waiting_fetches.track(options.request.connection, self)
         pending.on_disconnect(self._cancel)
         return pending
 
     def _cancel(self) -> None:
         self._broker.purgatory.leave(self)
-        self._broker.follower_fetches.forget(self._options.request.connection, self)
+        self._broker.waiting_fetches.forget(self._options.request.connection, self)
 
     def try_complete(self, key: Hashable) -> bool:
         self._empty_poll = None
@@ -172,6 +171,8 @@ class DelayedFetch(DelayedOperation):
             self._empty_poll = None
             self._complete(self._read())
             return
+        connection = options.request.connection
+        self._broker.waiting_fetches.forget(connection, self)
         response: Raw | bytes | None = poll.response
         # A rejected charge counts nothing, so respond() can repeat it and throttle the client.
         if poll.response is None or (options.charge and not options.charge((poll.response,))):
@@ -179,7 +180,6 @@ class DelayedFetch(DelayedOperation):
         self._context.is_answered = True
         if response.__class__ is bytes:  # otherwise a new quota has throttled it
             poll.response = response
-            connection = options.request.connection
             if connection.allows_fast_path:
                 connection.fast_path = self
         self._pending.complete(response)
@@ -211,9 +211,9 @@ class DelayedFetch(DelayedOperation):
 
     def _complete(self, result: FetchResult) -> None:
         broker, context, options = self._broker, self._context, self._options
-        if options.replica_id >= 0:
-            broker.follower_fetches.forget(options.request.connection, self)
-        elif context.session is None and context.listing is None and _is_mostly_idle(result):
+        broker.waiting_fetches.forget(options.request.connection, self)
+        is_untracked = context.session is None and context.listing is None
+        if options.replica_id < 0 and is_untracked and _is_mostly_idle(result):
             broker.repeated_fetches.remember(options, self._body, context)
         if must_defer(result, options):
             respond_later(broker, context, options, result, self._pending)

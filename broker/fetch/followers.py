@@ -1,43 +1,12 @@
-"""Rules for fetches from followers: superseded requests, deletions and replication throttling.
-
-A follower requests all its partitions in one fetch, which waits in the purgatory while there are no
-records. If the follower has something new to report meanwhile, it sends another request on the same
-connection. Responses must be sent in order, so the waiting fetch is then completed at once.
-"""
+"""Rules for fetches from followers: deletions, compaction and replication throttling."""
 
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kavka.broker.fetch.sessions import FetchPartition
-    from kavka.broker.network.connection import Connection
     from kavka.replication.partitions.partition import Partition
-    from kavka.replication.partitions.purgatory import DelayedOperation, Purgatory
     from kavka.replication.partitions.throttling import ReplicationThrottle
     from kavka.storage.log.log import Log
-
-
-class FollowerFetches:
-    """The waiting fetch of each follower connection."""
-
-    def __init__(self, purgatory: "Purgatory") -> None:
-        self._purgatory = purgatory
-        self._last: dict[Connection, DelayedOperation] = {}
-
-    def complete_previous(self, connection: "Connection") -> None:
-        """Answer the connection's waiting fetch, if any, because a new request has arrived."""
-        delayed = self._last.pop(connection, None)
-        if delayed is not None and delayed.parked:
-            self._purgatory.leave(delayed)
-            delayed.expire()
-
-    def track(self, connection: "Connection", delayed: "DelayedOperation") -> None:
-        """Remember a fetch that was just parked."""
-        self._last[connection] = delayed
-
-    def forget(self, connection: "Connection", delayed: "DelayedOperation") -> None:
-        """Drop a fetch that has completed or was cancelled."""
-        if self._last.get(connection) is delayed:
-            del self._last[connection]
 
 
 def has_stale_log_start(entry: "FetchPartition", log: "Log") -> bool:

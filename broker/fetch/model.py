@@ -9,9 +9,9 @@ from kavka.broker.security.authorization import AuthorizerProvider
 from kavka.replication.partitions.partition import Partition
 
 if TYPE_CHECKING:
-    from kavka.broker.fetch.followers import FollowerFetches
     from kavka.broker.fetch.preferred_replica import ReplicaSelector
     from kavka.broker.fetch.sessions import FetchSessions
+    from kavka.broker.fetch.waiting import WaitingFetches
     from kavka.broker.network.connection import Connection
     from kavka.broker.network.response_budget import ResponseBudget
     from kavka.broker.requests.conversions import Conversions
@@ -35,12 +35,12 @@ class FetchServices(RequestServices, AuthorizerProvider, Protocol):
 
     conversions: "Conversions"
     fetch_sessions: "FetchSessions"
-    follower_fetches: "FollowerFetches"
     logs: "LogManager"
     metadata: "MetadataCache"
     missed_offsets: dict[tuple[str, int], int]
     replicas: "ReplicaManager"
     purgatory: "Purgatory"
+    waiting_fetches: "WaitingFetches"
 
 
 class FetchOptions:

@@ -19,8 +19,8 @@ from kavka.broker.coordination.ownership import PartitionOwnership
 from kavka.broker.coordination.state_log import ReplicaStateLog, StateLog, write_error
 from kavka.broker.coordination.timers import (
     CallLater,
-    Offload,
     DeadlineTimer,
+    Offload,
     call_later_on,
     offload_from,
 )

@@ -70,7 +70,7 @@ def handle_raw(broker: "Broker", request: "Request") -> Raw | bytes | Pending:
         replica_id = CONSUMER_REPLICA_ID if state is None else state.replica_id
     is_follower = replica_id >= 0
     if is_follower:
-        broker.follower_fetches.complete_previous(connection)
+        broker.waiting_fetches.complete_previous(connection)
     try:
         context = broker.fetch_sessions.open(body, version, follower=is_follower)
     except KafkaError as error:

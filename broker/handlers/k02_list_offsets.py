@@ -75,7 +75,7 @@ def handle(
     broker: "Broker", request: "Request", body: ListOffsetsRequest
 ) -> SlicedWork[ListOffsetsResponse | Pending]:
     if body.replica_id >= 0:
-        broker.follower_fetches.complete_previous(request.connection)
+        broker.waiting_fetches.complete_previous(request.connection)
     response = ListOffsetsResponse()
     work = _fill(broker, request, body, response)
     job = yield from _until_job(work)

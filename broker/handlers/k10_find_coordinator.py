@@ -10,7 +10,8 @@ Versions:
 * v5: Can return TRANSACTION_ABORTABLE (KIP-890).
 * v6: Finds share coordinators (KIP-932).
 
-The first request creates the coordinator's internal topic.
+The first request creates the coordinator's internal topic. Every request ends the fetch that waits
+on its connection (``broker/fetch/waiting.py``).
 """
 
 from collections.abc import Iterable, Mapping
@@ -55,6 +56,7 @@ _NO_NODE = -1
 async def handle(
     broker: "Broker", request: "Request", body: FindCoordinatorRequest
 ) -> FindCoordinatorResponse:
+    broker.waiting_fetches.complete_previous(request.connection)
     topic = _TOPICS.get(body.key_type)
     keys = body.coordinator_keys if request.version >= _FIRST_WITH_KEYS else [body.key]
     if body.key_type == _SHARE and request.version >= _FIRST_WITH_SHARE:

@@ -39,7 +39,7 @@ def handle(
     broker: "Broker", request: "Request", body: OffsetForLeaderEpochRequest
 ) -> SlicedWork[OffsetForLeaderEpochResponse]:
     if request.version >= 3 and body.replica_id >= 0:
-        broker.follower_fetches.complete_previous(request.connection)
+        broker.waiting_fetches.complete_previous(request.connection)
     any_replica = request.version >= 3 and body.replica_id == DEBUGGING_REPLICA_ID
     denied: frozenset[str] = frozenset()
     if not would_allow(broker, request, Operation.CLUSTER_ACTION, Resource.CLUSTER, CLUSTER_NAME):

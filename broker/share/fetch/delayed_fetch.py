@@ -99,6 +99,7 @@ class DelayedShareFetch(DelayedOperation):
             self._complete()
         else:
             self._broker.purgatory.park(self, self._watched, self._limits.max_wait_ms / 1000)
+            self._broker.waiting_fetches.track(self._request.connection, self)
             self._continue_soon()
 
     def try_complete(self, key: Hashable) -> bool:
@@ -346,6 +347,7 @@ class DelayedShareFetch(DelayedOperation):
     # -- responding -------------------------------------------------------------------------
 
     def _complete(self) -> None:
+        self._broker.waiting_fetches.forget(self._request.connection, self)
         if self._session.interrupt == self._interrupt:
             self._session.interrupt = None
         self._budget.cancel_wait(self._request.connection, self._memory_freed)

@@ -7,6 +7,7 @@ from kavka.broker.security.authorization import AuthorizerProvider
 
 if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
+    from kavka.broker.fetch.waiting import WaitingFetches
     from kavka.broker.group_configs import GroupConfigs
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.share.state.model import Persister
@@ -31,6 +32,7 @@ class ShareFetchServices(RequestServices, AuthorizerProvider, Protocol):
     peers: "Peers | None"
     purgatory: "Purgatory"
     replicas: "ReplicaManager"
+    waiting_fetches: "WaitingFetches"
 
     @property
     def group_configs(self) -> "GroupConfigs": ...

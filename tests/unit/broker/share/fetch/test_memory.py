@@ -138,7 +138,7 @@ def test_a_follower_does_not_wait(broker, budget, new_queue):
     queue.client.call(
         request(queue.name, [3], replica_id=99, min_bytes=MIB, max_wait_ms=1), FetchResponse, 12
     )
-    assert not broker.parts.follower_fetches._last
+    assert not broker.parts.waiting_fetches._last
 
 
 def test_clients_that_do_not_read_hold_a_bounded_amount_and_not_for_ever(
