@@ -46,6 +46,26 @@ def test_a_group_survives_the_death_of_its_coordinator(cluster: Cluster) -> None
     reader.close()
 
 
+def test_the_consumer_of_a_quiet_topic_follows_its_coordinator(cluster: Cluster) -> None:
+    """Its lookup takes the only other connection, where a fetch waits for longer than a session."""
+    coordinator = cluster.coordinator("group")
+    leader = next(member for member in cluster.running if member is not coordinator)
+    cluster.create("t", replica_assignment=[[leader.broker_id]])
+    produce(cluster, "t", range(1), partitions=1)
+    settings = {
+        "bootstrap.servers": f"127.0.0.1:{leader.port}",
+        "fetch.wait.max.ms": 50_000,
+        "session.timeout.ms": 20_000,
+    }
+    reader = consumer(cluster, "group", **settings)
+    reader.subscribe(["t"])
+    assert read(reader, 1) == [0]
+    assert coordinator.stop() == 0
+    (committed,) = reader.commit(asynchronous=False)
+    assert (committed.offset, committed.error) == (1, None)
+    reader.close()
+
+
 def commit(reader: Consumer) -> list[TopicPartition] | None:
     from confluent_kafka import KafkaException
 
