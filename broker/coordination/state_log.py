@@ -68,8 +68,7 @@ class StateLog(Protocol):
     ) -> None:
         """Call ``callback`` with NONE once the log is replicated up to ``end_offset``.
 
-        On a timeout or a leader change, call it with the error code instead. Raises KafkaError if
-        this broker does not lead the partition.
+        On a timeout or a leader change, call it with the error code instead.
         """
 
     def bounds(self, partition: int) -> tuple[int, int]:
@@ -119,7 +118,6 @@ class ReplicaStateLog:
         timeout_ms: int,
         callback: Callable[[ErrorCode], None],
     ) -> None:
-        self._replicas.partition(self._topic, partition).require_leader()
         self._replicas.when_replicated(self._topic, partition, end_offset, timeout_ms, callback)
 
     def bounds(self, partition: int) -> tuple[int, int]:

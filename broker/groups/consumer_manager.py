@@ -252,7 +252,7 @@ class ConsumerGroupManager:
                 group.unconfirmed[decision.reply.member_id] = first
 
         def respond(code: ErrorCode) -> None:
-            done(_outcome(group, decision.reply, position, write_error(code)))
+            done(_end_wait(group, decision.reply, position, write_error(code)))
 
         partition = self._registry.partition_of(group_id)
         self._journal.write(partition, batch, respond, subject=group_id, apply=appended)
@@ -264,7 +264,7 @@ class ConsumerGroupManager:
         position = group.unconfirmed.get(reply.member_id)
 
         def respond(error: ErrorCode) -> None:
-            done(_outcome(group, reply, position, error))
+            done(_end_wait(group, reply, position, error))
 
         self._journal.confirm(self._registry.partition_of(group.group_id), respond)
 
@@ -379,10 +379,10 @@ class ConsumerGroupManager:
         return ErrorCode.GROUP_ID_NOT_FOUND, None
 
 
-def _outcome(
+def _end_wait(
     group: ConsumerGroup, reply: HeartbeatResult, position: int | None, error: ErrorCode
 ) -> HeartbeatOutcome:
-    """Return the outcome of a wait that covered the member's write at log ``position``."""
+    """Return a wait's outcome. Success confirms the member's write at log ``position``."""
     if error is not ErrorCode.NONE:
         return HeartbeatOutcome(error)
     if group.unconfirmed.get(reply.member_id) == position:

@@ -2,6 +2,8 @@
 
 import errno
 import os
+import subprocess
+import sys
 from collections.abc import Callable
 from contextlib import contextmanager
 from unittest import mock
@@ -96,3 +98,11 @@ def test_a_topic_that_is_deleted_during_a_shortage_loses_its_offsets():
         harness.groups.on_partitions_deleted([TopicPartition("t", 0)])
     harness.timers.advance(5)
     assert harness.fetch() == -1
+
+
+def test_the_first_wait_for_replication_needs_no_import():
+    program = (
+        "import sys, kavka.broker.coordination.state_log\n"
+        "assert 'kavka.replication.partitions.delayed_append' in sys.modules"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)

@@ -540,6 +540,16 @@ def test_id_is_kept_if_its_tombstone_is_not_written() -> None:
     assert harness.log.waiting, "aborted after its timeout"
 
 
+def test_id_expires_once_its_overdue_tombstone_is_replicated() -> None:
+    harness = Harness()
+    identity = harness.producer()
+    harness.log.replicates = False
+    harness.timers.advance(8 * DAY_SECONDS)
+    harness.log.replicate(ErrorCode.REQUEST_TIMED_OUT)
+    harness.log.replicate()
+    assert harness.add(identity, P0) is ErrorCode.INVALID_PRODUCER_ID_MAPPING
+
+
 def test_expiring_id_is_not_listed() -> None:
     harness = Harness()
     harness.producer()
