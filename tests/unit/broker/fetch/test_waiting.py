@@ -83,9 +83,16 @@ def test_no_connection_is_remembered_after_its_fetch(broker):
 
 
 def test_a_fetch_that_ends_early_is_throttled_like_any_other():
+    def is_throttled():
+        client.send(request("t", [0], min_bytes=MIB, max_wait_ms=FOREVER_MS), 12)
+        wait_until_parked(broker)
+        client.send(FIND, 2)
+        fetched = client.receive(FetchResponse, 12)
+        client.receive(FindCoordinatorResponse, 2)
+        return fetched.throttle_time_ms > 0
+
     with EmbeddedBroker() as broker, connect(broker, "limited") as client:
         client.call(FIND, FindCoordinatorResponse, 2)
-        fill(client, "t", [2_000])
+        fill(client, "t", [800])  # with more, the fetch would not wait: the quota caps min_bytes
         limit(broker, "limited", "consumer_byte_rate", 1_000)
-        fetch = request("t", [0], min_bytes=MIB, max_wait_ms=FOREVER_MS)
-        assert any(find_behind_fetch(client, fetch).throttle_time_ms for _ in range(20))
+        assert any(is_throttled() for _ in range(20))
