@@ -237,6 +237,7 @@ async def _require_finished_recovery(store: MetadataStore) -> None:
 
 async def _lower_offsets(broker: Broker, only: Container[TopicPartition] | None) -> bool:
     """Lower committed offsets to the ends of the online logs; return whether that is on disk."""
+    await broker.groups_on_demand.loaded()  # a shortage may have put off the coordinator's creation
     groups = broker.groups_on_demand.if_created
     if groups is None:
         return True

@@ -9,7 +9,7 @@ That import needs descriptors. If an election finds none, the creation is retrie
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 
 from kavka.broker.coordination.shortages import is_shortage, retry_seconds
 from kavka.runtime.loggers import get_logger
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from kavka.replication.replicas.replica_manager import ReplicaManager
 
 log = get_logger("kavka.server")
+
+_CREATION_CHECK_SECONDS: Final = 0.1
 
 
 class CoordinatorLifecycle(Protocol):
@@ -86,7 +88,9 @@ class OnDemandCoordinator(Generic[C]):
             self._coordinator.stop()
 
     async def loaded(self) -> None:
-        """Wait until no partition is loading."""
+        """Wait until no partition is loading, or waiting for the coordinator's creation."""
+        while self._retry is not None:
+            await asyncio.sleep(_CREATION_CHECK_SECONDS)
         if self._coordinator is not None:
             await self._coordinator.loaded()
 

@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from kavka.broker.groups.coordinator import GroupCoordinator
 from kavka.broker.groups.offset_manager import OffsetManager
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
@@ -285,6 +286,21 @@ def test_the_start_waits_for_a_flush_of_lowered_offsets_beyond_the_commit_timeou
     for _ in range(5):
         site.run(application.produce("input", b"new"))
     restart(site, "records")
+    assert site.run(application.committed("input")) == 1
+
+
+def test_offsets_are_lowered_if_the_coordinator_first_lacks_descriptors(monkeypatch):
+    site, application = with_unsynced_tail()
+
+    def lack_descriptors(*_, **__):
+        raise OSError(errno.ENFILE, "Too many open files in system")
+
+    site.cut_power("coordinators")
+    with monkeypatch.context() as patch:
+        patch.setattr(GroupCoordinator, "create", lack_descriptors)
+        site.power_on()
+        site.sleep(3)
+    site.wait_until_ready()
     assert site.run(application.committed("input")) == 1
 
 
