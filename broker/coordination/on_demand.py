@@ -34,6 +34,9 @@ class CoordinatorLifecycle(Protocol):
     async def loaded(self) -> None:
         """Wait until no partition is loading."""
 
+    def failed_partitions(self) -> list[int]:
+        """Return the partitions of the coordinator's topic that could not be loaded."""
+
     def on_elected(self, partition: int, leader_epoch: int) -> None:
         """Handle becoming the leader of a partition of the coordinator's topic."""
 
@@ -93,6 +96,12 @@ class OnDemandCoordinator(Generic[C]):
             await asyncio.sleep(_CREATION_CHECK_SECONDS)
         if self._coordinator is not None:
             await self._coordinator.loaded()
+
+    def failed_partitions(self) -> list[int]:
+        """Return the partitions that could not be loaded, also for lack of a coordinator."""
+        if self._coordinator is None:
+            return list(self._elections)
+        return self._coordinator.failed_partitions()
 
     def _on_elected(self, partition: int, leader_epoch: int) -> None:
         if self._coordinator is not None:

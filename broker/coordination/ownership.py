@@ -50,13 +50,14 @@ def partition_for(key: str, partitions: int) -> int:
 class OwnedPartition:
     """A coordinator partition that this broker leads. Subclasses hold the loaded state."""
 
-    __slots__ = ("failed", "index", "leader_epoch", "loading")
+    __slots__ = ("failed", "has_met_shortage", "index", "leader_epoch", "loading")
 
     def __init__(self, index: int, leader_epoch: int) -> None:
         self.index = index
         self.leader_epoch = leader_epoch
         self.loading = True
         self.failed = False  # loading failed; incomplete state must not be served
+        self.has_met_shortage = False  # while loading
 
 
 P = TypeVar("P", bound=OwnedPartition)
@@ -122,6 +123,14 @@ class PartitionOwnership(Generic[P, R]):
     def loading(self) -> bool:
         """True while any partition is loading."""
         return any(owned.loading for owned in self._owned.values())
+
+    def failed_partitions(self) -> list[int]:
+        """Return the partitions that could not be loaded, even if that is being retried."""
+        return [
+            owned.index
+            for owned in self._owned.values()
+            if owned.failed or (owned.loading and owned.has_met_shortage)
+        ]
 
     def when_idle(self, callback: Callable[[], None]) -> None:
         """Call ``callback`` as soon as no partition is loading, which may be immediately."""
@@ -229,6 +238,7 @@ class PartitionOwnership(Generic[P, R]):
             self._logger.error(
                 "%s failed to load, retrying partition=%d error=%s", self._label, owned.index, error
             )
+            owned.has_met_shortage = True
             shortages = load.shortages + 1
             self._call_later(retry_seconds(shortages), partial(self._begin, owned, shortages))
             return

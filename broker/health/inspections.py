@@ -25,13 +25,12 @@ def inspect(broker: "Broker") -> None:
 
 def _failed_coordinators(broker: "Broker") -> Iterator[str]:
     for topic, coordinator in (
-        (GROUP_METADATA_TOPIC, broker.groups_on_demand.if_created),
-        (TRANSACTION_STATE_TOPIC, broker.transactions_on_demand.if_created),
-        (SHARE_GROUP_STATE_TOPIC, broker.share_state_on_demand.if_created),
+        (GROUP_METADATA_TOPIC, broker.groups_on_demand),
+        (TRANSACTION_STATE_TOPIC, broker.transactions_on_demand),
+        (SHARE_GROUP_STATE_TOPIC, broker.share_state_on_demand),
     ):
-        if coordinator is not None:
-            for index in coordinator.failed_partitions():
-                yield f"{topic}-{index} could not be loaded"
+        for index in coordinator.failed_partitions():
+            yield f"{topic}-{index} could not be loaded"
 
 
 def _failing_writes(broker: "Broker") -> Iterator[str]:

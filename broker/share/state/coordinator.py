@@ -158,7 +158,7 @@ class ShareCoordinator:
 
     def failed_partitions(self) -> list[int]:
         """Return the partitions of the coordinator's topic that could not be loaded."""
-        return [owned.index for owned in self._owned if owned.failed]
+        return self._owned.failed_partitions()
 
     async def loaded(self) -> None:
         """Wait until no partition is loading."""

@@ -26,6 +26,9 @@ class Recorded:
     async def loaded(self) -> None:
         self.calls.append("loaded")
 
+    def failed_partitions(self) -> list[int]:
+        return []
+
     def on_elected(self, partition: int, leader_epoch: int) -> None:
         self.calls.append(("elected", partition, leader_epoch))
 
