@@ -13,6 +13,11 @@ For an unsynced file:
   it starts with new data and ends with old.
 * Space within the size where no page survived reads as zeros.
 
+A write-back can fail, as on Linux. Its pages stay readable and count as clean, so no later sync
+writes them unless they are written again, and :meth:`PowerLossFileSystem.evict` takes them. The
+error is reported once to each file that was open, and once to the volume. A file that is opened
+later gets it only if no other has.
+
 For a directory, each change of an entry is atomic. Changes survive up to some point in time, which
 is chosen per directory or once for all (a journaling file system), or an arbitrary subset survives
 (no journal). A file's contents and its directory entry are persisted independently.
@@ -43,6 +48,30 @@ class Impossible(AssertionError):
     """An operation that would crash a real process, or is always a bug."""
 
 
+class WriteErrors:
+    """The write-back errors of a file or a volume. Linux's ``errseq_t``."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self._code = 0
+        self._is_seen = True
+
+    def add(self, code: int) -> None:
+        self.count += 1
+        self._code = code
+        self._is_seen = False
+
+    def sample(self) -> int:
+        """Return the number of errors that a new descriptor does not get."""
+        return self.count if self._is_seen else self.count - 1
+
+    def report(self, known: int) -> None:
+        """Raise the last error if there are more than ``known``."""
+        if known < self.count:
+            self._is_seen = True
+            raise OSError(self._code, os.strerror(self._code))
+
+
 class Inode:
     """A file, with its cached and its durable contents."""
 
@@ -55,6 +84,8 @@ class Inode:
         self.blocks: set[int] = set()  # pages that are allocated, as opposed to holes
         self.holder: MemoryFile | None = None  # holds the lock
         self.writable_to = 0  # end of the writable mappings, which outlive a truncation
+        self.failed: dict[int, bytes] = {}  # clean pages that the disk lacks, with their contents
+        self.errors = WriteErrors()
 
     def resize(self, size: int) -> None:
         """Truncate the cached contents, or extend them with zeros."""
@@ -62,6 +93,7 @@ class Inode:
         if size < self.size:
             self.cache[size : self.size] = bytes(self.size - size)
             self.blocks = {page for page in self.blocks if page * PAGE_SIZE < size}
+            self.failed = {at: data for at, data in self.failed.items() if at * PAGE_SIZE < size}
         elif size > len(self.cache):
             if isinstance(self.cache, mmap.mmap):
                 raise Impossible("a mapped file grows too large for this test")
@@ -90,24 +122,64 @@ class Inode:
         return bytes(self.cache[: self.size])
 
     def sync(self) -> None:
-        self.disk = self.content()
+        image = self.content()
+        if self.failed:
+            patched = bytearray(image)
+            for page in self._failed_pages():
+                patched[page * PAGE_SIZE : (page + 1) * PAGE_SIZE] = self._stored_page(page)
+            image = bytes(patched[: self.size])
+        self.disk = image
         self.sizes.clear()
+
+    def fail_write_back(self, code: int) -> None:
+        """Mark the dirty pages as clean without writing them, and keep the error for a sync."""
+        self.failed |= {page: self._cached_page(page) for page in self.dirty_pages()}
+        self.errors.add(code)
+
+    def evict(self) -> None:
+        """Drop the clean pages, so that reads return what the disk has."""
+        for page in self._failed_pages():
+            start = page * PAGE_SIZE
+            stored = self._stored_page(page)[: self.size - start]
+            self.cache[start : start + len(stored)] = stored
+        self.failed.clear()
+
+    def mark_dirty(self, start: int, end: int) -> None:
+        """Note a write to ``[start, end)``, even one that changes no byte."""
+        if self.failed:
+            for page in range(start // PAGE_SIZE, -(-end // PAGE_SIZE)):
+                self.failed.pop(page, None)
+
+    def _failed_pages(self) -> set[int]:
+        """Return the pages of failed write-backs that no mapping has changed since."""
+        return {page for page, data in self.failed.items() if data == self._cached_page(page)}
+
+    def _cached_page(self, page: int) -> bytes:
+        return bytes(self.cache[page * PAGE_SIZE : (page + 1) * PAGE_SIZE]).ljust(PAGE_SIZE, b"\0")
+
+    def _stored_page(self, page: int) -> bytes:
+        """Return a page as it is on the disk. A truncation has freed the blocks past its size."""
+        end = min([(page + 1) * PAGE_SIZE, *self.sizes])
+        return self.disk[page * PAGE_SIZE : end].ljust(PAGE_SIZE, b"\0")
 
     def forget_unsynced(self) -> None:
         """Make sure that the crash that follows keeps none of the unsynced writes."""
         self.cache = bytearray(self.disk)
         self.size = len(self.disk)
         self.sizes.clear()
+        self.failed.clear()
 
     def dirty_pages(self) -> list[int]:
-        """Return the pages whose cached contents differ from the durable ones."""
+        """Return the pages that differ from the durable ones, and that a sync would write."""
         content, disk = self.content(), self.disk
         if content == disk:
             return []
+        failed = self._failed_pages()
         return [
             at // PAGE_SIZE
             for at in range(0, len(content), PAGE_SIZE)
             if content[at : at + PAGE_SIZE] != disk[at : at + PAGE_SIZE]
+            and at // PAGE_SIZE not in failed
         ]
 
     def survivor(
@@ -200,12 +272,13 @@ class Change:
 class MemoryFile(File):
     """An open file in memory. It has no descriptor."""
 
-    __slots__ = ("inode", "writable")
+    __slots__ = ("inode", "known_errors", "writable")
 
     def __init__(self, path: str, inode: Inode, writable: bool) -> None:
         super().__init__(-1, path)
         self.inode: Inode | None = inode
         self.writable = writable
+        self.known_errors = inode.errors.sample()
 
     def send_to(self, sock: socket.socket, position: int, count: int) -> int:
         if self.inode is None:
@@ -222,7 +295,8 @@ class PowerLossFileSystem(FileSystem):
     """The simulated file system. Paths must be absolute.
 
     ``calls`` counts the calls. Call number ``kill_at`` and all later ones raise :class:`Killed`.
-    ``failures`` maps call numbers to errors. ``capacity`` is in bytes.
+    ``failures`` maps call numbers to errors; at a sync, that fails the write-back. While
+    ``write_back_error`` is set, every write-back fails. ``capacity`` is in bytes.
     """
 
     def __init__(self, now_ms: Callable[[], int] = lambda: 0, capacity: int = _UNLIMITED) -> None:
@@ -232,6 +306,8 @@ class PowerLossFileSystem(FileSystem):
         self.calls = 0
         self.kill_at: int | None = None
         self.failures: dict[int, int] = {}
+        self.write_back_error = 0
+        self._errors = WriteErrors()
         self.trace: list[str] | None = None  # log of calls, for debugging
         self.on_kill: random.Random | None = None  # decides how much of a write completes at a kill
         self._changes = 0
@@ -297,6 +373,24 @@ class PowerLossFileSystem(FileSystem):
         keeps = self._keeps(rng, True)
         for directory in self._directories(self.root):
             directory.disk, directory.changes = directory.survivor(keeps)
+
+    def fail_write_back(self, code: int = errno.EIO) -> None:
+        """Let the kernel's write-back of all dirty pages fail."""
+        for inode in self._files(self.root):
+            self._write_out(inode, code)
+
+    def evict(self) -> None:
+        """Drop all clean pages from the cache, as the kernel may at any time."""
+        for inode in self._files(self.root):
+            inode.evict()
+
+    def _write_out(self, inode: Inode, code: int) -> None:
+        """Write a file's dirty pages, or fail to with the error ``code``."""
+        if not code:
+            inode.sync()
+        elif inode.dirty_pages():
+            inode.fail_write_back(code)
+            self._errors.add(code)
 
     def _keeps(self, rng: random.Random, ordered: bool) -> Callable[[Change], bool]:
         directories = [*self._directories(self.root)]
@@ -461,6 +555,7 @@ class PowerLossFileSystem(FileSystem):
         if data:
             inode.resize(max(inode.size, offset + len(data)))
             inode.cache[offset : offset + len(data)] = data
+            inode.mark_dirty(offset, offset + len(data))
         inode.mtime_ms = self.now_ms()
         if killed:
             raise Killed
@@ -483,8 +578,20 @@ class PowerLossFileSystem(FileSystem):
         inode.mtime_ms = self.now_ms()
 
     def fdatasync(self, file: File) -> None:
-        self._enter("fdatasync", file.path)
-        self._inode(file).sync()
+        try:
+            self._enter("fdatasync", file.path)
+        except OSError as error:
+            self._write_out(self._inode(file), error.errno or errno.EIO)
+            self._report_error(file)
+            raise
+        self._write_out(self._inode(file), self.write_back_error)
+        self._report_error(file)
+
+    def _report_error(self, file: File) -> None:
+        assert isinstance(file, MemoryFile)
+        errors = self._inode(file).errors
+        known, file.known_errors = file.known_errors, errors.count
+        errors.report(known)
 
     def file_size(self, file: File) -> int:
         self._enter("file_size", file.path)
@@ -604,12 +711,21 @@ class PowerLossFileSystem(FileSystem):
         return "/"
 
     def sync_volume(self, path: str) -> None:
-        self._enter("sync_volume", path)
-        for node in (*self._files(self.root), *self._directories(self.root)):
-            node.sync()
+        try:
+            self._enter("sync_volume", path)
+        except OSError as error:
+            self.fail_write_back(error.errno or errno.EIO)
+            self._errors.report(self._errors.sample())
+            raise
+        for inode in self._files(self.root):
+            self._write_out(inode, self.write_back_error)
+        for directory in self._directories(self.root):
+            directory.sync()
+        self._errors.report(self._errors.sample())
 
     def confirm_synced(self, file: File) -> None:
         self._enter("confirm_synced", file.path)
+        self._report_error(file)
 
     def disk_space(self, path: str) -> DiskSpace:
         self._enter("disk_space", path)

@@ -9,6 +9,7 @@ To run many more::
     KAVKA_POWER_LOSS_SCHEDULES=20000 pytest tests/unit/storage/test_power_loss.py
 """
 
+import errno
 import os
 import random
 
@@ -113,6 +114,38 @@ def test_an_unsynced_truncation_may_be_undone_along_with_new_data(fs: PowerLossF
     assert outcomes(fs, "/a") >= {b"old", b"o", b"oN", b"oN\0", b"o\0"}
     fs.fdatasync(file)
     assert outcomes(fs, "/a") == {b"oN"}
+
+
+def test_a_failed_page_stays_readable_and_only_a_rewrite_saves_it(fs: PowerLossFileSystem) -> None:
+    page = b"n" * PAGE_SIZE
+    file = make(fs, "/a", 2 * page)
+    fs.sync_dir("/")
+    fs.failures[fs.calls + 1] = errno.EIO
+    with pytest.raises(OSError, match="Input/output error"):
+        fs.fdatasync(file)
+    fs.fdatasync(file)
+    assert fs.read_bytes("/a") == 2 * page
+    assert outcomes(fs, "/a") == {bytes(2 * PAGE_SIZE)}
+    fs.pwrite(file, page, PAGE_SIZE)
+    fs.evict()
+    assert fs.read_bytes("/a") == bytes(PAGE_SIZE) + page
+    fs.fdatasync(file)
+    assert outcomes(fs, "/a") == {bytes(PAGE_SIZE) + page}
+
+
+def test_a_write_error_is_reported_once_to_each_that_may_need_it(fs: PowerLossFileSystem) -> None:
+    early = make(fs, "/a", b"1")
+    fs.fail_write_back(errno.ENOSPC)
+    first = fs.open("/a")
+    for sync in (
+        lambda: fs.confirm_synced(first),
+        lambda: fs.fdatasync(early),
+        lambda: fs.sync_volume("/"),
+    ):
+        with pytest.raises(OSError, match="No space"):
+            sync()
+        sync()
+    fs.fdatasync(fs.open("/a"))
 
 
 def test_a_rename_is_atomic_but_not_durable_until_synced(fs: PowerLossFileSystem) -> None:
