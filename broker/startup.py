@@ -2,7 +2,8 @@
 
 ``Assembly`` binds the ports and locks the log directories first, and loads the logs after step 1.
 
-1. Reject an outdated ZooKeeper, before its cluster id and configs are used.
+1. Reject an outdated ZooKeeper, before its cluster id and configs are used. Read the disk failures
+   that it has stored, after which loading must rewrite the unsynced records.
 2. Compare the log directories with their history, to find those that may have lost writes.
 3. Wait until no other process holds the broker id. The next steps would harm a running broker.
 4. Set stray logs aside, and leave the ISRs of the replicas that may have lost writes. Report
@@ -116,6 +117,10 @@ class Startup:
         if node_id is None:
             reserved = self._config.get_int("reserved.broker.max.id")
             node_id = await registration.generated_broker_id(store, reserved)
+        if not self._config.embedded:
+            from kavka.replication.stale_disks.disk_history import DiskHistory
+
+            await DiskHistory(store, node_id, logs.directories).recall_failures()
         try:
             logs.directories.claim(node_id, cluster_id)
         except LogDirectoryError as error:  # the directories belong to another cluster
@@ -144,6 +149,7 @@ class Startup:
     ) -> None:
         """Register the broker, start its controller, and accept clients."""
         directories, current = broker.logs.directories, broker.listeners.registration
+        self._require_directory(broker)
         # New records reuse the offsets of lost records. A new leader epoch lets running consumers
         # (KIP-320) and share partitions tell them apart.
         await leave_isrs(broker.store, broker.node_id, directories.loss, topics)
@@ -164,6 +170,7 @@ class Startup:
             if await _lower_offsets(broker, found):
                 await directories.clear_data_loss()
         await _start_coordinators(broker, inbox)
+        self._require_directory(broker)
         self._teardown.push_async_callback(_stop_serving, broker)
         self._listen(broker)
 
@@ -201,9 +208,7 @@ class Startup:
             broker.clock,
         )
         self._teardown.push_async_callback(saver.close)
-        # if elected controller, this broker would drop others from the ISR
-        if self._failed.is_set():
-            raise LogDirectoryError(directories.offline_reasons())
+        self._require_directory(broker)  # as the controller, it would drop others from the ISR
         self._teardown.push_async_callback(_stop_serving, broker)
         self._teardown.push_async_callback(membership.leave)
         self._teardown.callback(_finish_topic_deletions, broker)
@@ -211,6 +216,11 @@ class Startup:
         await membership.join(partial(self._listen, broker))
         await _start_coordinators(broker, inbox)
         broker.dispatcher.release_clients()
+
+    def _require_directory(self, broker: Broker) -> None:
+        """Raise LogDirectoryError if all log directories have failed."""
+        if self._failed.is_set():
+            raise LogDirectoryError(broker.logs.directories.offline_reasons())
 
     async def _report_losses(self, broker: Broker, topics: Mapping[str, TopicNode | None]) -> None:
         """Report the partitions that may have lost records, now and in later elections."""

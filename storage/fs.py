@@ -46,6 +46,20 @@ write to a full volume can kill the process with SIGBUS:
 """
 
 
+class FailedSync(OSError):
+    """The error of a sync that may have lost records, even if its cause is a lack of space.
+
+    Repeating the sync proves nothing; see :mod:`kavka.storage.loading.rewrite`.
+    """
+
+    @classmethod
+    def of(cls, error: OSError) -> OSError:
+        """Return the error of such a sync as a FailedSync, unless the sync could not even begin."""
+        if is_out_of_descriptors(error):
+            return error
+        return cls(error.errno, error.strerror or str(error), error.filename)
+
+
 class FileStat(NamedTuple):
     """The metadata of a file or directory."""
 
@@ -421,7 +435,19 @@ def is_transient(error: OSError) -> bool:
 
     Any other error means that the disk is unreliable.
     """
-    return error.errno in _TRANSIENT_ERRNOS
+    return error.errno in _TRANSIENT_ERRNOS and not isinstance(error, FailedSync)
+
+
+def sync_records(fs: FileSystem, file: File) -> None:
+    """Sync a segment's file outside a flush. *May block long.* Raises FailedSync.
+
+    Open ``file`` for this purpose. The kernel reports an error once to each descriptor, so the
+    segment's own could take it from a concurrent flush, which would then succeed.
+    """
+    try:
+        fs.fdatasync(file)
+    except OSError as error:
+        raise FailedSync.of(error) from error
 
 
 def is_out_of_descriptors(error: OSError) -> bool:

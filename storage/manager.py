@@ -149,9 +149,12 @@ class LogManager:
         """
         try:
             await self._start(topic_config, topic_ids or {})
-        except BaseException:
-            self.directories.unlock()
+        except Exception:
+            await self.directories.store_failures()
             raise
+        finally:
+            if not self._started:
+                self.directories.unlock()
 
     async def _start(self, topic_config: TopicConfigs, topic_ids: Mapping[str, bytes]) -> None:
         loop = asyncio.get_running_loop()
@@ -175,6 +178,8 @@ class LogManager:
             except OSError as error:
                 self.directories.failed(directory, error)
                 continue
+            if directory.had_io_error:
+                await loop.run_in_executor(None, directory.discard_volume_error, live)
             found += (DiscoveredLog(directory, each, config_of(each.topic)) for each in live)
             pending_deletion += to_delete
             strays |= unused
@@ -245,6 +250,7 @@ class LogManager:
             lost_writes=not is_clean and (directory.lost_unsynced_writes or directory.is_replaced),
             is_compacted=config.compact,
             syncs_writes=config.syncs_writes,
+            had_io_error=directory.had_io_error,
         )
         loaded = self._load_log(
             topic_partition,

@@ -27,6 +27,7 @@ from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
+from kavka.storage.fs import sync_records
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
@@ -206,15 +207,16 @@ class Restore:
         log.health.require_online()
         if (segment, found) not in self._damage():  # truncated or deleted meanwhile
             return False
-        data, file, path = segment.as_stored(data), segment.file(), segment.path
+        data, path = segment.as_stored(data), segment.path
         if len(data) != found.size:  # no intact batch names the segment's key
             return False
+        file = log.fs.open(path, write=True)  # closed when the sync's thread lets go of it too
         try:
             log.fs.pwrite(file, data, position)
         except OSError:
             return False  # a rebuild writes to other sectors
         with log.health.during("flush", fatal=True):
-            await self._disk.flushes.run(partial(log.fs.fdatasync, file))
+            await self._disk.flushes.run(partial(sync_records, log.fs, file))
         try:
             stored = await self._disk.reads.run(
                 partial(log.fs.read_uncached, path, len(data), position)

@@ -3,7 +3,7 @@
 Every start gives the directories a new generation number, written first to the disk and then to
 ZooKeeper. A directory whose number is lower than the number in ZooKeeper is a new disk, an older
 disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they also mean lost
-writes: the kernel drops the pages that it could not write.
+writes: the kernel never writes those pages again.
 
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
@@ -39,6 +39,23 @@ class DiskHistory:
         self._writing = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []  # at most one for each directory
 
+    async def recall_failures(self) -> None:
+        """Mark the directories whose I/O error only ZooKeeper could store. Raises StoreError.
+
+        Call this before the logs are loaded.
+        """
+        if all(each.was_clean or each.is_replaced for each in self._directories):
+            return
+        with contextlib.suppress(NoNode, BadNode):  # ``load`` handles both
+            await self._read()
+        for directory in self._directories.online():
+            if self._record_of(directory).failed:
+                directory.assume_io_error()
+
+    async def _read(self) -> None:
+        data, _ = await self._store.get(self._path)
+        self._records = znodes.decode_log_dirs(self._path, data)
+
     async def load(self) -> None:
         """Read the last known state of this broker's log directories from ZooKeeper.
 
@@ -47,8 +64,7 @@ class DiskHistory:
         failures in ZooKeeper. Raises StoreError.
         """
         try:
-            data, _ = await self._store.get(self._path)
-            self._records = znodes.decode_log_dirs(self._path, data)
+            await self._read()
         except NoNode:
             pass
         except BadNode as error:

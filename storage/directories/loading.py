@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 from threading import Lock
 from typing import Final, NamedTuple
 
@@ -11,6 +12,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import take_turns
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.fs import is_transient
 from kavka.storage.loading.loader import LoadedLog
 from kavka.storage.log.bulk_flush import flush_all
 
@@ -69,15 +71,18 @@ async def load_all(
     def load_share(share: list[DiscoveredLog], results: list[LoadResult]) -> None:
         for one in take_turns(share, turn):
             try:
-                results.append(LoadResult(one, load(one)))
+                loaded = load(one)
             except PermissionError:
                 raise
             except OSError as error:
+                _store_failure(one.directory, error)
                 results.append(LoadResult(one, error))
                 break
+            loaded.log.health.on_error = partial(_store_failure, one.directory)
+            results.append(LoadResult(one, loaded))
         errors = flush_all([each.log for _, each in results if isinstance(each, LoadedLog)])
-        for number, (one, loaded) in enumerate(results):
-            if isinstance(loaded, LoadedLog) and (failure := errors.get(loaded.log)):
+        for number, (one, result) in enumerate(results):
+            if isinstance(result, LoadedLog) and (failure := errors.get(result.log)):
                 if isinstance(failure, PermissionError):
                     raise failure
                 results[number] = LoadResult(one, failure)
@@ -98,3 +103,9 @@ async def load_all(
     finally:
         timer.cancel()
     return [result for part in parts for result in part]
+
+
+def _store_failure(directory: LogDirectory, error: OSError) -> None:
+    """Store an I/O error at once, because the start may end before the other logs are loaded."""
+    if not (is_transient(error) or isinstance(error, PermissionError)):
+        directory.store_failure()

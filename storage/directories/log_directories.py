@@ -124,7 +124,7 @@ class LogDirectories:
                 raise _unusable(*failed)
             if any(each.died_of_bus_error for each in self):
                 for each in self:
-                    each.lost_unsynced_writes |= not each.was_clean
+                    each.assume_io_error()
             return meta.agree_on_broker_id(
                 {directory.path: directory.meta for directory in self}, self._config.broker_id
             )
@@ -282,14 +282,18 @@ class LogDirectories:
         self._on_offline.append(callback)
 
     def failed(self, directory: LogDirectory, error: OSError) -> None:
-        """Take a directory and all its logs offline."""
+        """Take a directory and all its logs offline, and store an I/O error for the next start."""
+        if not (is_transient(error) or directory.has_failed):
+            directory.has_failed = True
+            # Now, because the broker may run on until it is killed. Shutdown stores it again.
+            with contextlib.suppress(RuntimeError):  # the system has no thread to spare
+                self._disks[directory.path].ordered.submit(directory.store_failure)
         if directory.offline is not None:
             return
         reason = os.strerror(error.errno) if error.errno else str(error)
         if error.filename is not None:  # that one file may be at fault, and not the disk
             reason += f": {error.filename}"
         directory.offline = f"the log directory {directory.path} is offline: {reason}"
-        directory.has_failed = not is_transient(error)
         log.error(
             "Log directory offline, its partitions now return KAFKA_STORAGE_ERROR: %s path=%s "
             "partitions=%d",
@@ -301,6 +305,14 @@ class LogDirectories:
             each.health.go_offline(error, directory.offline)
         for callback in self._on_offline:
             callback(directory)
+
+    async def store_failures(self) -> None:
+        """Stop the threads of the failed directories and store their failures, before an exit."""
+        loop = asyncio.get_running_loop()
+        for directory in self:
+            if directory.has_failed:
+                await loop.run_in_executor(None, self._disks[directory.path].stop)
+                await loop.run_in_executor(None, directory.store_failure)
 
     def on_io_error(self, directory: LogDirectory, error: OSError) -> None:
         """Take a directory offline, unless the error is transient (such as a full disk)."""
@@ -465,6 +477,7 @@ class LogDirectories:
                 *(loop.run_in_executor(None, _close_logs, share, turn) for share in shares if share)
             )
             await loop.run_in_executor(None, _finish_shutdown, directory, all(closed))
+        await self.store_failures()
 
 
 async def _rewrite(directory: LogDirectory, names: list[str]) -> None:
@@ -514,8 +527,6 @@ def _finish_shutdown(directory: LogDirectory, logs_closed: bool) -> None:
             return
         except OSError as error:
             log.error("Failed to write the final checkpoints: %s path=%s", error, directory.path)
-    if directory.has_failed:
-        directory.store_failure()
     log.warning(
         "Clean shutdown marker not written, the next startup will run log recovery path=%s",
         directory.path,

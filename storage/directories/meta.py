@@ -24,6 +24,7 @@ GENERATION: Final = ".kavka_generation"
 CHANGE_COUNT: Final = ".kavka_change_count"
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"
 _BOOT_ID_BYTES: Final = 64  # an upper bound, because files in /proc report a size of 0
+IO_ERROR: Final = b"\0"  # in place of the boot id; see mark_io_error
 LOCK: Final = ".lock"
 
 _VERSION: Final = "0"
@@ -186,6 +187,18 @@ def read_boot_id(fs: FileSystem, log_dir: str) -> bytes:
 def write_boot_id(fs: FileSystem, log_dir: str, boot: bytes) -> None:
     """Store the machine's current boot id in the directory. *May block long.* Raises OSError."""
     fs.atomic_write(os.path.join(log_dir, BOOT), boot)
+
+
+def mark_io_error(fs: FileSystem, log_dir: str) -> None:
+    """Replace the stored boot id with :data:`IO_ERROR`. *May block long.* Raises OSError.
+
+    The mark is a hole, because a disk that is full or fails writes may accept no data. An empty
+    file would not do: that is the boot id of a system that has none. The mark needs no sync,
+    because whatever could take it also takes the page cache, and is detected.
+    """
+    with contextlib.closing(fs.open(os.path.join(log_dir, BOOT), write=True)) as file:
+        fs.truncate(file, 0)
+        fs.truncate(file, len(IO_ERROR))
 
 
 def had_bus_error(fs: FileSystem, log_dir: str) -> bool:

@@ -38,6 +38,7 @@ class Evidence(NamedTuple):
     syncs_writes: bool = False  # likewise
     was_compacted: bool = False  # at some time, as the log's compaction bounds show
     log_start_offset: int = 0  # from its checkpoint
+    had_io_error: bool = False  # the page cache may hold bytes that no sync will write
 
     @property
     def known_end(self) -> int:

@@ -144,7 +144,12 @@ class PartitionFiles:
             self.fs.fdatasync(file)
         self.fs.sync_dir(self.directory)
         segment.write_indexes()
-        segment.offset_index.sync()
+        try:
+            segment.offset_index.sync()
+        except OSError:
+            # The next start would find it intact in the page cache, and never write it.
+            self.fs.unlink(segment.offset_index.path, missing_ok=True)
+            raise
         self.fs.sync_dir(self.directory)
 
     # -- segments -----------------------------------------------------------------------------

@@ -3,12 +3,15 @@
 They mark damage, but remove no record. :mod:`kavka.storage.loading.loader` runs them in order.
 """
 
+from contextlib import AbstractContextManager, nullcontext
+
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.loading.partition_files import MAX_OFFSET, PartitionFiles
+from kavka.storage.loading.rewrite import discard_errors, rewriting
 from kavka.storage.loading.segment_recovery import SegmentRecovery
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.damage import write_damage
@@ -187,11 +190,15 @@ class LogRecovery:
         self.replay_to(segments, offset, start)
         # The epochs' file may predate a truncation, so it counts only where there is no batch.
         self.epochs.rewind(offset)
-        for segment in segments.reaching(first.base_offset):
+        recovering = segments.reaching(first.base_offset)
+        if self.witnesses.evidence.had_io_error:
+            discard_errors(self._files.fs, self._files.directory, recovering)
+        for segment in recovering:
             self.witnesses.vouch_for_end(segment)
             was_longer = self._note_if_cut(segment, self.recovery_point)
             resume = start if segment is first else None
-            was_longer |= self._recover(segment, self.recovery_point, resume)
+            with self._rewriting(segment, resume):
+                was_longer |= self._recover(segment, self.recovery_point, resume)
             end = max(self.producers.end_offset, segment.base_offset)
             self._settle_end(segments, segment, end, was_longer)
             if start is None or segment is not segments.last:
@@ -200,6 +207,13 @@ class LogRecovery:
             segment.shrink_indexes()
         self.epochs.pass_gap(range(self.producers.end_offset, segments.last.base_offset))
         segments.recount()
+
+    def _rewriting(self, segment: Segment, start: Savepoint | None) -> AbstractContextManager[None]:
+        """Return the context for a segment's recovery, which rewrites it after an I/O error."""
+        is_flushed = segment.offset_limit <= self.recovery_point
+        if is_flushed or not self.witnesses.evidence.had_io_error:
+            return nullcontext()
+        return rewriting(self._files.fs, segment, start.state.size if start else 0)
 
     def _note_if_cut(self, segment: Segment, recovery_point: int) -> bool:
         """Note a lost end if the indexes list batches beyond the file; return whether they do."""

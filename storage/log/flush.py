@@ -16,7 +16,14 @@ from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import Workers
-from kavka.storage.fs import TEMPORARY_SUFFIX, File, FileSystem, is_out_of_descriptors, is_transient
+from kavka.storage.fs import (
+    TEMPORARY_SUFFIX,
+    FailedSync,
+    File,
+    FileSystem,
+    is_out_of_descriptors,
+    is_transient,
+)
 from kavka.storage.log.savepoint import PendingSavepoint
 from kavka.storage.log.segment import Segment
 
@@ -243,11 +250,12 @@ class FlushJob:
             files = [self._log_file(segment)]
             if segment in self._indexed:
                 files += segment.index_files()
-        for file in filter(None, files):
-            if is_synced:
-                self._fs.confirm_synced(file)
-            else:
-                self._fs.fdatasync(file)
+        sync = self._fs.confirm_synced if is_synced else self._fs.fdatasync
+        try:
+            for file in filter(None, files):
+                sync(file)
+        except OSError as error:
+            raise FailedSync.of(error) from error
 
     def _write_unsynced(self) -> None:
         self._prepare()
@@ -334,7 +342,7 @@ def sync_together(fs: FileSystem, volume: str, jobs: Collection[FlushJob]) -> OS
             fs.sync_volume(volume)
         fs.sync_dir(volume)  # a volume sync may not report a failure of the journal
     except OSError as error:
-        return error
+        return FailedSync.of(error)
     return None
 
 

@@ -10,7 +10,7 @@ from types import TracebackType
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
-from kavka.storage.fs import is_transient, storage_error
+from kavka.storage.fs import FailedSync, is_transient, storage_error
 
 
 class LogHealth:
@@ -24,7 +24,7 @@ class LogHealth:
         self.offline: str | None = None
         """The reason why the log is offline, or None while it is online."""
         self.on_error: Callable[[OSError], None] | None = None
-        """Callback that is called once, with the error that took the log offline."""
+        """Callback for the error that took the log offline, and for any later failed sync."""
 
     def require_online(self) -> None:
         """Raise KAFKA_STORAGE_ERROR if the log is offline."""
@@ -39,7 +39,9 @@ class LogHealth:
         leaves the log in an inconsistent state.
         """
         client_error = storage_error(error, f"{doing} {self._topic_partition} in {self._directory}")
-        if fatal or not is_transient(error):
+        if self.offline is not None and isinstance(error, FailedSync):
+            self._notify(error)  # the first error may have been one that loses no writes
+        elif fatal or not is_transient(error):
             self.go_offline(error, str(client_error))
         return client_error
 
@@ -54,8 +56,11 @@ class LogHealth:
         """Fail all further operations with KAFKA_STORAGE_ERROR, and notify the log's owner."""
         if self.offline is None:
             self.offline = reason
-            if self.on_error is not None:
-                self.on_error(error)
+            self._notify(error)
+
+    def _notify(self, error: OSError) -> None:
+        if self.on_error is not None:
+            self.on_error(error)
 
 
 class _ErrorGuard:

@@ -785,6 +785,7 @@ class Log:
             self.swap.detach_directory()
         for segment in self.segments:
             segment.release()
+        self.health.on_error = None  # nothing relies on a flush that is still running
         if self.health.offline is None:
             self.health.offline = f"the log of {self.topic_partition} is closed"
 

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
-from kavka.storage.fs import File, FileSystem
+from kavka.storage.fs import File, FileSystem, sync_records
 from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
@@ -167,7 +167,7 @@ def _link(fs: FileSystem, source: FileRange, directory: str) -> bool:
     if not fs.try_link(source.path, path):
         return False
     with closing(fs.open(path)) as file:
-        fs.fdatasync(file)
+        sync_records(fs, file)
     return True
 
 

@@ -20,7 +20,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_essential, start_restarting
-from kavka.storage.fs import FileSystem, is_transient
+from kavka.storage.fs import FailedSync, FileSystem, is_transient
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncated_files import (
     FileRange,
@@ -162,7 +162,7 @@ class TruncatedRecords:
                 truncate_diverged(log, offset)
                 return True
             path = os.path.join(log.directory, tail.name)
-            failure = await self._write(path, ranges)
+            failure = await self._write(log, path, ranges)
         is_needed = False
         try:
             log.health.require_online()
@@ -199,7 +199,7 @@ class TruncatedRecords:
         tail = Tail(self._last_ms, False, ranges[0].base_offset, max(last_offset, 0), size)
         is_retry = any(each.tail[1:] == tail[1:] for each in self._kept.get(log.directory, ()))
         if not is_retry and self._keeps(log, tail):
-            if failure := await self._write(os.path.join(log.directory, tail.name), ranges):
+            if failure := await self._write(log, os.path.join(log.directory, tail.name), ranges):
                 raise failure
             self._add(log.topic_partition, log.directory, tail, 0.0)
 
@@ -224,10 +224,12 @@ class TruncatedRecords:
             )
         return False
 
-    async def _write(self, path: str, ranges: list[FileRange]) -> OSError | None:
+    async def _write(self, log: Log, path: str, ranges: list[FileRange]) -> OSError | None:
         try:
             await asyncio.to_thread(write_tail, self._fs, path, ranges, self._stopping.is_set)
         except OSError as error:
+            if isinstance(error, FailedSync):  # of a linked segment, which the log may still need
+                log.health.handle_error(error, "flush")
             return error
         return None
 
@@ -369,7 +371,7 @@ class TruncatedRecords:
             else:
                 source = os.path.join(log.directory, name)
                 files = await asyncio.to_thread(files_of, self._fs, source, with_damaged=True)
-                if files and (failure := await self._write(target, files)):
+                if files and (failure := await self._write(log, target, files)):
                     raise failure
             mirrored ^= {name}
 

@@ -174,6 +174,18 @@ def test_the_broker_fails_when_its_last_log_directory_does() -> None:
 # -- startup errors ----------------------------------------------------------------------
 
 
+def test_a_broker_whose_only_directory_fails_while_loading_does_not_start(tmp_path: Path) -> None:
+    with EmbeddedBroker(data_dir=str(tmp_path)) as broker:
+        client = Client(broker.bootstrap)
+        client.create_topic("orders")
+        client.close()
+    (tmp_path / "orders-0" / "partition.metadata").unlink(missing_ok=True)
+    (tmp_path / "orders-0" / "partition.metadata").mkdir()  # reading it fails
+    with pytest.raises(StartupError, match="is offline"):
+        EmbeddedBroker(data_dir=str(tmp_path)).start()
+    assert (tmp_path / ".kavka_boot").read_bytes() == b"\0"
+
+
 def test_two_brokers_never_share_a_directory(tmp_path: Path) -> None:
     with (
         EmbeddedBroker(data_dir=str(tmp_path)),
