@@ -4,6 +4,7 @@ The broker and its management process each write one size-limited file and keep 
 Write errors are ignored, because every line also goes to the broker's regular log.
 
 The line of a successful action is synced in a thread, and the action's response waits for that.
+If the sync fails, the next one first writes the lines again, even in a later process.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ from typing import Final
 
 from kavka.config.limits import AUDIT_FILE_BYTES_MAX
 from kavka.runtime import platform
+from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 
 BROKER_AUDIT_FILE: Final = "audit.log"
 CONSOLE_AUDIT_FILE: Final = "audit-console.log"
@@ -87,15 +89,24 @@ class AuditFile(logging.Handler):
 
     def _sync(self) -> None:
         """Sync the lines that were written before this call, even if the file rotates meanwhile."""
-        _sync_file(self._path)
+        with suppress(OSError):  # the next sync tries again
+            redo_failed_sync(self._path, self._path + ROTATED_SUFFIX)
+        self._sync_file(self._path)
         assert self.lock is not None
         with self.lock:  # which is also held during emit()
             has_new_name = self._has_new_name
             self._has_new_name = False
         if has_new_name:
-            _sync_file(self._path + ROTATED_SUFFIX)
+            self._sync_file(self._path + ROTATED_SUFFIX)
             with suppress(OSError):
                 platform.sync_directory(os.path.dirname(self._path))
+
+    def _sync_file(self, path: str) -> None:
+        with suppress(OSError), open(path, "rb") as file:
+            try:
+                platform.sync_data(file.fileno())
+            except OSError:
+                note_failed_sync(self._path)
 
     def _open(self) -> None:
         """Open the audit file, and continue the hash chain from the last line that was written.
@@ -128,11 +139,6 @@ class AuditFile(logging.Handler):
             os.ftruncate(self._file, self._size)
             raise OSError
         self._size += written
-
-
-def _sync_file(path: str) -> None:
-    with suppress(OSError), open(path, "rb") as file:
-        platform.sync_data(file.fileno())
 
 
 def add_audit_file(directory: str, name: str) -> None:

@@ -29,6 +29,7 @@ from kavka.replication.store.base import (
     StoreUnavailable,
     WatchEvent,
 )
+from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 
 _FORMAT: Final = 1  # the schema version, stored in SQLite's user_version
 
@@ -123,6 +124,9 @@ class Tree:
         self._events: list[WatchEvent] = []
         self._path = path
         self._in_transaction = False
+        self._wal = f"{path}-wal"
+        if path != ":memory:":
+            self._redo_failed_sync()
         # unix-excl takes one write lock. The default upgrades a read lock, which SMB rejects.
         # A store in memory needs no lock, and must also open on Windows, which lacks unix-excl.
         escaped = f"%{os.fsencode(path).hex('%')}"  # every byte percent-encoded
@@ -138,6 +142,18 @@ class Tree:
         except BaseException:
             self._connection.close()
             raise
+
+    def _redo_failed_sync(self) -> None:
+        """Make the write-ahead log durable if its sync has failed, before SQLite reads it.
+
+        A running connection overwrites a failed commit with the next one. A new connection would
+        find that commit in the page cache, and append behind what is a hole on the disk. The
+        database file needs nothing, because SQLite repeats all writes of a failed checkpoint.
+        """
+        try:
+            redo_failed_sync(self._wal)
+        except OSError as error:
+            raise self._unavailable("opened", error) from error
 
     def _open(self) -> None:
         # Exclusive locking keeps out a second broker, and avoids the WAL's shared memory file.
@@ -169,9 +185,11 @@ class Tree:
         try:
             return self._connection.execute(statement, parameters)
         except sqlite3.Error as error:
+            if getattr(error, "sqlite_errorcode", None) == sqlite3.SQLITE_IOERR_FSYNC:
+                note_failed_sync(self._wal)
             raise self._unavailable("used", error) from error
 
-    def _unavailable(self, verb: str, error: sqlite3.Error) -> StoreUnavailable:
+    def _unavailable(self, verb: str, error: Exception) -> StoreUnavailable:
         if "locked" in str(error):
             return StoreUnavailable(f"the metadata store {self._path} is in use by another broker")
         return StoreUnavailable(f"the metadata store {self._path} cannot be {verb}: {error}")
