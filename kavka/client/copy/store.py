@@ -53,7 +53,9 @@ class Store:
         self.damage: dict[str, str] = {}  # a message for each file that failed check()
         self._salvaged: dict[str, list[_Piece]] = {}
         self._finished_serial = self.manifest.serial
-        self._unsynced: set[Path] = set()
+        # Each file has a pin, without which the kernel may forget the error of its write-back.
+        self._unsynced: dict[Path, platform.FilePin | None] = {}
+        self._sync_error: OSError | None = None
         self._saved_at, self._save_seconds = time.monotonic(), 0.0
         # The segment, offset and position of the last batch that was read from each partition.
         self._cursors: dict[TopicPartition, tuple[Segment, int, int]] = {}
@@ -176,7 +178,8 @@ class Store:
             file.seek(segment.size)
             file.write(data)
             file.truncate()
-        self._unsynced.add(path)
+            if path not in self._unsynced:
+                self._unsynced[path] = platform.pin_file(file.fileno())
         if not segment.size:
             segments.append(segment)
         segment.last_append = offset, segment.size
@@ -195,15 +198,29 @@ class Store:
 
     def save(self) -> None:
         """Sync the segment files, and then replace the manifest."""
-        for path in self._unsynced:
-            with path.open("r+b") as file:
-                platform.sync_data(file.fileno())
-        for directory in {self.directory, *(path.parent for path in self._unsynced)}:
-            platform.sync_directory(str(directory))
-        self._unsynced.clear()
+        self._sync_segments()
         began = time.process_time()
         manifest.save(self.directory / manifest.FILE, self.manifest)
         self._saved_at, self._save_seconds = time.monotonic(), time.process_time() - began
+
+    def _sync_segments(self) -> None:
+        """Sync the written files. After one failure, every call fails.
+
+        Another sync would succeed without writing the failed pages. The next run copies these
+        records again, because the stored manifest does not list them.
+        """
+        if self._sync_error is not None:
+            raise self._sync_error
+        try:
+            for path in self._unsynced:
+                with path.open("r+b") as file:
+                    platform.sync_data(file.fileno())
+            for directory in {self.directory, *(path.parent for path in self._unsynced)}:
+                platform.sync_directory(str(directory))
+        except OSError as error:
+            self._sync_error = error
+            raise
+        self._unsynced.clear()
 
     def seal(self) -> None:
         """Give the latest snapshot its file, finish all files, and remove those not listed."""
