@@ -2,25 +2,33 @@
 
 import errno
 import os
-from contextlib import closing
+from collections.abc import Iterable
+from contextlib import closing, suppress
 from pathlib import PurePath
 from typing import Final
 
+from kavka.runtime.failed_sync import NOTE_SUFFIX
 from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import FileSystem
 
 log = get_logger("kavka.storage")
 
+KEY_FILE_ADVICE: Final = (
+    "a sync of the key file has failed, so a power loss may take it; copy it to a new file now, "
+    "and rename the copy to its name"
+)
+
 _FAILED_WRITE: Final = (errno.EIO, errno.ENOSPC, errno.EDQUOT)
 
 
-def sync_external(fs: FileSystem, path: str) -> None:
+def sync_external(fs: FileSystem, path: str) -> bool:
     """Sync a file and the directories that lead to it, where possible. *May block long.*
 
-    A pipe or a file on a read-only volume cannot be synced, and must still be usable.
+    Returns False if a write has failed. A pipe or a file on a read-only volume cannot be synced,
+    and must still be usable.
     """
     if not os.path.isfile(path):  # noqa: PTH113 (never raises); opening a pipe would block
-        return
+        return True
     names = os.path.realpath(path), os.path.abspath(path)  # they differ for a symbolic link
     directories = dict.fromkeys(str(each) for name in names for each in PurePath(name).parents)
     try:
@@ -31,3 +39,39 @@ def sync_external(fs: FileSystem, path: str) -> None:
     except OSError as error:
         if error.errno in _FAILED_WRITE:
             log.warning("Cannot sync a file, so a power loss may take it: %s file=%s", error, path)
+            return False
+    return True
+
+
+def sync_key_file(fs: FileSystem, path: str, log_dirs: Iterable[str]) -> bool:
+    """Sync a key file; return False if a sync of its present contents has ever failed.
+
+    Only its owner may write the file again, and until then a sync succeeds without writing it. The
+    failure is therefore noted in ``log_dirs``, under the file's modification time. *May block
+    long.*
+    """
+    found = fs.stat(path) if os.path.isfile(path) else None  # noqa: PTH113 (never raises)
+    if found is None:
+        return True
+    notes = [os.path.join(each, f".kavka_keys-{found.mtime_ms}{NOTE_SUFFIX}") for each in log_dirs]
+    if not sync_external(fs, path):
+        for each in notes:
+            with suppress(OSError):
+                fs.open(each, write=True, create=True).close()
+        return False
+    for each in notes:
+        with suppress(OSError):  # the logs report a failed disk
+            if fs.exists(each):
+                return False
+    return not _differs_on_disk(fs, path)
+
+
+def _differs_on_disk(fs: FileSystem, path: str) -> bool:
+    """Return whether a synced file shows a failed write, whose error another program has taken."""
+    try:
+        cached = fs.read_bytes(path)
+        stored = fs.read_uncached(path, len(cached), 0)
+        is_being_edited = fs.read_bytes(path) != cached
+    except OSError as error:  # the first direct read can report the failed write
+        return error.errno in _FAILED_WRITE
+    return stored != cached and not is_being_edited

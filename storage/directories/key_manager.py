@@ -106,15 +106,29 @@ class KeyManager:
     def _load(self, config: BrokerConfig) -> list[Key]:
         """Load the configured keys, and sync their file. *Blocks.* Raises ConfigError."""
         from kavka.storage.encryption.source import load, source_of  # most brokers have no keys
-        from kavka.storage.external_files import sync_external
 
         source = source_of(config)
         if source is None:
             return []
         keys = load(source)
         if source.name == LOCATION:  # after the read, so that the sync covers all of these keys
-            sync_external(self._fs, source.value)
+            self._sync_file(source.value, keys)
         return keys
+
+    def _sync_file(self, path: str, keys: list[Key]) -> None:
+        """Raise ConfigError if a power loss may take a key that no record needs yet. *Blocks.*
+
+        Rejecting a key that is already in use would save nothing, and keep its records unreadable.
+        """
+        from kavka.storage.external_files import KEY_FILE_ADVICE, sync_key_file
+
+        directories = [*self._directories.online()]
+        if sync_key_file(self._fs, path, [each.path for each in directories]):
+            return
+        in_use = {key_id for each in directories for key_id in _listed_key_ids(each)}
+        if keys and keys[-1].id.hex() not in in_use:
+            raise ConfigError(LOCATION, f"Cannot use the new key in {path}: {KEY_FILE_ADVICE}")
+        log.error("The encryption keys are at risk: %s file=%s", KEY_FILE_ADVICE, path)
 
     async def _in_each_directory(self, work: Callable[[LogDirectory], None]) -> None:
         """Run ``work`` for each online directory, in a thread.

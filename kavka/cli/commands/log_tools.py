@@ -284,7 +284,7 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
     from kavka.storage.directories.further import further_with_logs
     from kavka.storage.directories.key_use import keys_in_use
     from kavka.storage.directories.meta import LogDirectoryError
-    from kavka.storage.external_files import sync_external
+    from kavka.storage.external_files import KEY_FILE_ADVICE, sync_key_file
     from kavka.storage.fs import FileSystem
 
     try:
@@ -299,7 +299,8 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
         if encryption_keys is None:
             raise click.UsageError("Specify the key file with --encryption-keys FILE")
         keys = keyring(encryption_keys)
-        sync_external(FileSystem(), encryption_keys)
+        if not (decrypt or sync_key_file(FileSystem(), encryption_keys, directories)):
+            raise click.ClickException(f"{encryption_keys}: {KEY_FILE_ADVICE}")
         changes = [
             reencryption.reencrypt(
                 FileSystem(),
