@@ -51,6 +51,37 @@ def mounted(kind: str, parent: Path, megabytes: int | None = None) -> Iterator[P
         image.unlink(missing_ok=True)
 
 
+@contextmanager
+def thin(kind: str, parent: Path) -> Iterator[Path]:
+    """Mount a new file system like :func:`mounted`, on a thinly provisioned disk."""
+    size = MEGABYTES[kind]
+    with mounted("tmpfs", parent, size + 1) as pool, mounted(kind, pool) as path:
+        yield path
+
+
+@contextmanager
+def pool_exhausted(path: Path) -> Iterator[None]:
+    """Make a volume of :func:`thin` accept writes to its free blocks, and then fail them."""
+    image, tenant = path.with_suffix(".img"), path.with_name("tenant")
+    subprocess.run(["sync", "--file-system", path], check=True)
+    with image.open("r+b") as file:  # so that the journal and the inodes have their space
+        os.posix_fallocate(file.fileno(), 0, image.stat().st_size)
+    subprocess.run(["fstrim", path], check=True)
+    with (path / ".barrier").open("wb") as file:  # XFS does not wait for its discards
+        os.fsync(file.fileno())
+    fill(tenant)
+    try:
+        yield
+    finally:
+        tenant.unlink()
+
+
+def drop_cache(path: Path) -> None:
+    """Unmount a volume of :func:`thin` in an orderly way, and mount it again."""
+    subprocess.run(["umount", path], check=True)
+    subprocess.run(["mount", "-o", "loop", path.with_suffix(".img"), path], check=True)
+
+
 def fill(path: Path) -> None:
     """Append to the file ``path`` until its volume has no block left."""
     with path.open("ab", buffering=0) as file:
