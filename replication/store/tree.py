@@ -148,7 +148,8 @@ class Tree:
 
         A running connection overwrites a failed commit with the next one. A new connection would
         find that commit in the page cache, and append behind what is a hole on the disk. The
-        database file needs nothing, because SQLite repeats all writes of a failed checkpoint.
+        database file needs nothing, because SQLite repeats all writes of a failed checkpoint. The
+        lock of the log directory keeps other writers out.
         """
         try:
             redo_failed_sync(self._wal)

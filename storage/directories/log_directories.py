@@ -24,7 +24,7 @@ from kavka.storage.directories import meta
 from kavka.storage.directories.disk import CHECK_SECONDS, Disk
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import LogDirectoryError
-from kavka.storage.fs import FileSystem, is_transient
+from kavka.storage.fs import FailedSync, FileSystem, is_transient
 from kavka.storage.log.bulk_flush import flush_all
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_limits import SegmentLimits
@@ -283,7 +283,9 @@ class LogDirectories:
 
     def failed(self, directory: LogDirectory, error: OSError) -> None:
         """Take a directory and all its logs offline, and store an I/O error for the next start."""
-        if not (is_transient(error) or directory.has_failed):
+        # Further errors of an offline directory mostly follow from the first, and prove nothing.
+        is_evidence = directory.offline is None or isinstance(error, FailedSync)
+        if is_evidence and not is_transient(error) and not directory.has_failed:
             directory.has_failed = True
             # Now, because the broker may run on until it is killed. Shutdown stores it again.
             with contextlib.suppress(RuntimeError):  # the system has no thread to spare

@@ -231,6 +231,25 @@ def test_a_kill_or_a_refused_write_causes_no_rewrite(boot, is_full):
     assert machine.loss is (DataLoss.NONE if boot else DataLoss.UNACKNOWLEDGED)
 
 
+def test_a_start_on_a_full_disk_stores_no_failure(monkeypatch):
+    machine = Machine(2)
+    machine.run(machine.write)
+    fs = machine.fs
+
+    def pwrite(file, data, offset):
+        if "/t-0/" in file.path and file.path.endswith(".tmp"):
+            raise OSError(errno.ENOSPC, "refused")
+        PowerLossFileSystem.pwrite(fs, file, data, offset)
+
+    fs.unlink("/data/t-0/leader-epoch-checkpoint")  # so that the flush after loading writes it
+    with monkeypatch.context() as patch:
+        patch.setattr(fs, "pwrite", pwrite)
+        machine.run(stop=True)
+    assert machine.offline
+    assert not machine.segment_writes()
+    assert machine.loss is DataLoss.NONE
+
+
 def test_a_failed_sync_is_stored_on_a_full_disk_whose_directory_is_already_offline():
     machine = Machine()
 
