@@ -47,7 +47,8 @@ def test_a_replica_rejoins_with_the_records_of_its_failed_sync_on_disk(is_only_i
     assert VALUE in file.disk
 
 
-def test_a_repair_whose_sync_fails_is_on_disk_before_the_damage_is_forgotten():
+def damaged_replica():
+    """Return a cluster, a follower, and its first segment's file, which has damage."""
     cluster = Cluster(**SYNCED)
     for value in (VALUE, b"second"):
         assert cluster.produce(value) is ErrorCode.NONE
@@ -58,16 +59,43 @@ def test_a_repair_whose_sync_fails_is_on_disk_before_the_damage_is_forgotten():
     pass_time(cluster, 70)  # until the recovery point is stored
     file = segment_files(node, TP)[0]
     overwrite(file, 10_000, b"damage")
+    return cluster, node, file
+
+
+def fail_repair(node, file):
+    """Let the broker find the damage, and the sync of its repair fail."""
     sync = node.fs.fdatasync
 
     def fail_patch(synced):
-        node.fs.write_back_error = errno.EIO if synced.inode is file else 0
-        sync(synced)
+        is_patch = synced.inode is file and VALUE in file.content()
+        node.fs.write_back_error = errno.EIO if is_patch else 0
+        try:
+            sync(synced)
+        finally:
+            node.fs.write_back_error = 0
 
     node.fs.fdatasync = fail_patch
     node.process.loop.call_soon(node.process.broker.logs.scrubber.directories["/data"].request)
+
+
+def assert_repaired_by_restart(cluster, node, file):
     stop_after_failure(cluster, node)
     assert VALUE in file.content() and VALUE not in file.disk
-    node.fs.fdatasync = sync
+    del node.fs.fdatasync
     rejoin(cluster, node)
     assert VALUE in file.disk
+
+
+def test_a_repair_whose_sync_fails_is_on_disk_before_the_damage_is_forgotten():
+    cluster, node, file = damaged_replica()
+    fail_repair(node, file)
+    assert_repaired_by_restart(cluster, node, file)
+
+
+def test_a_repair_leaves_its_error_for_a_concurrent_flush():
+    cluster, node, file = damaged_replica()
+    flushed = cluster.log(3).segments.first.file()
+    fail_repair(node, file)
+    cluster.wait(lambda: file.failed)
+    with pytest.raises(OSError, match="Input/output error"):
+        node.fs.confirm_synced(flushed)

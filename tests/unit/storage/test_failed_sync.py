@@ -322,23 +322,51 @@ def test_other_evidence_of_an_io_error_causes_a_rewrite(evidence):
     assert_recovers(machine, [OLD, NEW])
 
 
+def fail_linkable_segments(machine, manager):
+    """Return a log and its ranges. The write-back of its closed segment has failed unnoticed."""
+    [log] = machine.append(manager, NEW)
+    log.on_rolled = None
+    log.roll()
+    append(log, OLD)
+    log.complete_segments()
+    ranges = [each._replace(may_link=True) for each in ranges_from(log, 0)]
+    log.segments.first.file().inode.fail_write_back(errno.ENOSPC)
+    log.segments.first.close_file()
+    return log, ranges
+
+
 def test_a_failed_sync_of_a_segment_that_is_set_aside_fails_its_log():
     machine = Machine()
 
     async def work(manager):
-        [log] = machine.append(manager, NEW)
-        log.on_rolled = None
-        log.roll()
-        append(log, OLD)
-        log.complete_segments()
-        ranges = [each._replace(may_link=True) for each in ranges_from(log, 0)]
-        machine.fs.fail_write_back(errno.ENOSPC)
+        log, ranges = fail_linkable_segments(machine, manager)
         with pytest.raises(OSError, match="No space"):
             await manager.truncated.keep(log, ranges, 1)
         return log.offline
 
     assert machine.run(work)
     assert_recovers(machine, [NEW, OLD])
+
+
+def test_storing_the_boot_id_does_not_erase_a_concurrent_failure(monkeypatch):
+    machine = Machine()
+
+    def work(manager):
+        [log] = machine.append(manager, NEW)
+
+        def write_boot_id(*arguments, write=meta.write_boot_id):
+            machine.fs.fail_write_back(errno.ENOSPC)
+            with pytest.raises(KafkaError):
+                log.flush()
+            write(*arguments)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(meta, "write_boot_id", write_boot_id)
+            machine.boot = b"2"
+            manager.directories[0].store_boot_id(machine.boot)
+
+    machine.run(work)
+    assert_recovers(machine, [NEW])
 
 
 def test_a_rebuilt_index_whose_sync_fails_is_not_trusted(monkeypatch):
