@@ -27,7 +27,7 @@ from kavka.replication.repair.decisions import rebuild_case
 from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, PeerReader
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
-from kavka.storage.fs import sync_records
+from kavka.storage.fs import File, sync_records
 from kavka.storage.integrity.survey import Damage, read_around_errors
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
@@ -215,8 +215,8 @@ class Restore:
             log.fs.pwrite(file, data, position)
         except OSError:
             return False  # a rebuild writes to other sectors
-        with log.health.during("flush", fatal=True):
-            await self._disk.flushes.run(partial(sync_records, log.fs, file))
+        await asyncio.shield(self._sync(file))  # a shutdown must not drop its failure
+        log.health.require_online()
         try:
             stored = await self._disk.reads.run(
                 partial(log.fs.read_uncached, path, len(data), position)
@@ -229,6 +229,13 @@ class Restore:
         segment.damage = tuple(each for each in segment.damage if each.position != position)
         save_damage(log.fs, log.directory, log.segments)
         return True
+
+    async def _sync(self, file: File) -> None:
+        """Sync a patched file, or else take the log offline."""
+        try:
+            await self._disk.flushes.run(partial(sync_records, self._log.fs, file))
+        except OSError as error:
+            self._log.health.handle_error(error, "flush", fatal=True)
 
     # -- rebuilds -----------------------------------------------------------------------------
 

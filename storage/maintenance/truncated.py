@@ -19,7 +19,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.supervision import start_essential, start_restarting
+from kavka.runtime.supervision import start_essential, start_logged, start_restarting
 from kavka.storage.fs import FailedSync, FileSystem, is_transient
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncated_files import (
@@ -65,7 +65,7 @@ class TruncatedRecords:
         self._waiting: dict[Log, Tail] = {}  # truncations that wait for disk space
         self._copying = asyncio.Semaphore(_COPIES_AT_ONCE)
         self._stopping = asyncio.Event()
-        self._truncations: dict[asyncio.Task[None], None] = {}
+        self._tasks: dict[asyncio.Task[object], None] = {}  # truncations and writes
         self._checker: asyncio.Task[None] | None = None
         self._last_ms = 0
         self.size = 0
@@ -100,7 +100,7 @@ class TruncatedRecords:
     async def stop(self) -> None:
         """Abandon the pending truncations, and wait for their threads."""
         self._stopping.set()
-        tasks = filter(None, (*self._truncations, self._checker))
+        tasks = filter(None, (*self._tasks, self._checker))
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _sleep(self, seconds: float) -> None:
@@ -144,8 +144,8 @@ class TruncatedRecords:
                 self._waiting.pop(log, None)
 
         task = start_essential(run())
-        self._truncations[task] = None
-        task.add_done_callback(self._truncations.pop)
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
 
     async def _try_truncate(
         self, log: Log, offset: int, goes_on: Callable[[], bool], is_superseded: bool
@@ -225,6 +225,13 @@ class TruncatedRecords:
         return False
 
     async def _write(self, log: Log, path: str, ranges: list[FileRange]) -> OSError | None:
+        """Write a tail. A failed sync reaches the log even if the caller is cancelled."""
+        task = start_logged(self._write_tail(log, path, ranges))
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
+        return await asyncio.shield(task)
+
+    async def _write_tail(self, log: Log, path: str, ranges: list[FileRange]) -> OSError | None:
         try:
             await asyncio.to_thread(write_tail, self._fs, path, ranges, self._stopping.is_set)
         except OSError as error:

@@ -99,3 +99,21 @@ def test_a_repair_leaves_its_error_for_a_concurrent_flush():
     cluster.wait(lambda: file.failed)
     with pytest.raises(OSError, match="Input/output error"):
         node.fs.confirm_synced(flushed)
+
+
+def test_a_repair_whose_sync_fails_during_a_shutdown_is_not_forgotten():
+    cluster, node, file = damaged_replica()
+    process = node.process
+    threads = process.broker.logs.directories.disk_of("/data").flushes.threads
+    submit = threads.submit
+
+    def hold_sync(job):
+        if VALUE not in file.content():
+            return submit(job)
+        threads.submit = submit
+        threads._jobs.append(job)  # it runs when the shutdown waits for the threads
+        return process.loop.start(process.stop())
+
+    threads.submit = hold_sync
+    fail_repair(node, file)
+    assert_repaired_by_restart(cluster, node, file)

@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import random
+import threading
 from contextlib import suppress
 
 import pytest
@@ -15,6 +16,7 @@ from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import PAGE_SIZE
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN
 from kavka.storage.log.truncated_files import ranges_from
+from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values, topic_config
 from tests.support.power_loss_fs import PowerLossFileSystem
 
@@ -345,6 +347,35 @@ def test_a_failed_sync_of_a_segment_that_is_set_aside_fails_its_log():
         return log.offline
 
     assert machine.run(work)
+    assert_recovers(machine, [NEW, OLD])
+
+
+def test_a_shutdown_does_not_drop_the_failed_sync_of_a_segment_that_is_set_aside(monkeypatch):
+    machine = Machine()
+    is_syncing, may_end, has_ended = threading.Event(), threading.Event(), threading.Event()
+
+    def fdatasync(file):
+        is_syncing.set()
+        may_end.wait()
+        try:
+            PowerLossFileSystem.fdatasync(machine.fs, file)
+        finally:
+            has_ended.set()
+
+    async def work(manager):
+        log, ranges = fail_linkable_segments(machine, manager)
+        with monkeypatch.context() as patch:
+            patch.setattr(machine.fs, "fdatasync", fdatasync)
+            repair = asyncio.create_task(manager.truncated.keep(log, ranges, 1))
+            try:
+                await until(is_syncing.is_set)
+                repair.cancel()
+                await asyncio.wait([repair])
+            finally:
+                may_end.set()
+            await until(has_ended.is_set)
+
+    machine.run(work, stop=True)
     assert_recovers(machine, [NEW, OLD])
 
 
