@@ -21,18 +21,22 @@ _CHUNK: Final = 1 << 20
 
 def note_failed_sync(path: str) -> None:
     """Store that a sync of ``path`` has failed, if the volume still accepts that."""
-    with suppress(OSError):  # not synced, because a power loss also takes the failed pages
-        os.close(os.open(path + NOTE_SUFFIX, os.O_WRONLY | os.O_CREAT, 0o644))
+    note = path + NOTE_SUFFIX
+    try:  # not synced, because a power loss also takes the failed pages
+        os.close(os.open(note, os.O_WRONLY | os.O_CREAT, 0o644))
+    except OSError:
+        with suppress(OSError):
+            os.link(path, note)  # which needs neither a descriptor nor an inode
 
 
-def redo_failed_sync(path: str, *older: str) -> None:
+def redo_failed_sync(path: str, *others: str) -> None:
     """If ``path`` has a note, write the file again, sync it, and remove the note.
 
-    ``older`` are the names that the file may have been given since. *May block long.* Raises
-    OSError, and then keeps the note.
+    The note also stands for the files ``others``, such as a rotated one. Missing files are skipped.
+    *May block long.* Raises OSError, and then keeps the note.
     """
     if os.path.exists(path + NOTE_SUFFIX):
-        for each in (path, *older):
+        for each in (path, *others):
             with suppress(FileNotFoundError):
                 _rewrite(each)
         with suppress(FileNotFoundError):

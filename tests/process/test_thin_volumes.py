@@ -6,6 +6,7 @@ The volume accepts writes, and fails their syncs. Mounting it again shows what r
 import asyncio
 import logging
 import os
+import resource
 import shutil
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -125,8 +126,8 @@ def test_a_standalone_broker_keeps_what_it_acknowledges_after_a_failure(broker, 
 @pytest.mark.cluster
 @needs_zookeeper
 def test_each_replica_keeps_what_was_acknowledged_after_a_failure(volume, tmp_path):
-    with running_zookeeper(tmp_path / "zookeeper") as zookeeper, ExitStack() as stack:
-        cluster = Cluster(zookeeper, tmp_path)
+    with running_zookeeper(tmp_path / "zookeeper") as server, ExitStack() as stack:
+        cluster = Cluster(server, tmp_path)
         stack.callback(cluster.stop)
         (volume / "data").mkdir()
         cluster[1].data_dir.symlink_to(volume / "data")
@@ -157,7 +158,8 @@ def test_each_replica_keeps_what_was_acknowledged_after_a_failure(volume, tmp_pa
 # -- other files --------------------------------------------------------------------------------
 
 
-def test_the_metadata_store_appends_behind_no_hole(volume):
+@pytest.mark.parametrize("has_descriptors", [True, False])
+def test_the_metadata_store_appends_behind_no_hole(volume, has_descriptors):
     path = volume / "metadata.db"
 
     def change(tree, name):
@@ -174,8 +176,13 @@ def test_the_metadata_store_appends_behind_no_hole(volume):
         assert os.waitpid(child, 0)[1] == 0
 
     def fail(tree):
-        with pool_exhausted(volume), pytest.raises(StoreUnavailable):
-            change(tree, "/during")
+        limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with pool_exhausted(volume):
+            if not has_descriptors:
+                resource.setrlimit(resource.RLIMIT_NOFILE, (0, limits[1]))
+            with pytest.raises(StoreUnavailable):
+                change(tree, "/during")
+            resource.setrlimit(resource.RLIMIT_NOFILE, limits)
 
     killed_after(fail)
     killed_after(lambda tree: change(tree, "/after"))
@@ -225,8 +232,6 @@ def test_a_backup_lists_no_records_of_a_failed_sync(volume):
 
 @pytest.mark.parametrize("is_first_to_sync", [True, False])
 def test_a_new_key_is_rejected_until_its_file_is_written_again(volume, tmp_path, is_first_to_sync):
-    if volume.name == "btrfs" and not is_first_to_sync:
-        pytest.skip("a direct read on Btrfs returns the cached pages")
     keys = volume / "keys"
     disks = Disks(tmp_path, **{LOCATION: str(keys)})
     with pool_exhausted(volume):
