@@ -15,6 +15,7 @@ import psutil
 from kavka.management.instances import zookeeper_logging
 from kavka.runtime import children, platform
 from kavka.runtime.atomic_file import write_file
+from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 from kavka.runtime.texts import tr
 
 _DEBIAN: Final = Path("/usr/share/java")
@@ -135,14 +136,22 @@ def is_serving(pid: int, port: int) -> bool:
 def confirm_start(home: Path, pid: int, port: int) -> bool:
     """Return whether the server in ``home`` is serving, and if so, sync its snapshots. *Blocks.*
 
-    ZooKeeper syncs only its transaction log, but cannot start from that without a snapshot.
+    ZooKeeper syncs only its transaction log, but cannot start from that without a snapshot. Raises
+    OSError, after which the next call writes the snapshots again.
     """
     if not is_serving(pid, port):
         return False
     snapshots = home / "data" / "version-2"
-    for path in snapshots.glob("snapshot.*"):
+    paths = [*snapshots.glob("snapshot.*")]
+    noted = str(home / "snapshots")  # among them, ZooKeeper would take a note for a snapshot
+    redo_failed_sync(noted, *map(str, paths))
+    for path in paths:
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:  # purged meanwhile
-            platform.sync_data(file.fileno())
+            try:
+                platform.sync_data(file.fileno())
+            except OSError:
+                note_failed_sync(noted)
+                raise
     for directory in (snapshots, snapshots.parent, home, home.parent):
         with contextlib.suppress(FileNotFoundError):  # a member of an ensemble may have no data yet
             platform.sync_directory(str(directory))
@@ -167,14 +176,18 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
             start_new_session=True,
         )
     deadline = time.monotonic() + START_SECONDS
-    while time.monotonic() < deadline:
-        if process.poll() is not None:
-            break
-        if confirm_start(home, process.pid, port):
-            return process
-        time.sleep(0.05)
+    cause = None
+    try:
+        while time.monotonic() < deadline and process.poll() is None:
+            if confirm_start(home, process.pid, port):
+                return process
+            time.sleep(0.05)
+    except OSError as error:  # brokers must not use a server whose snapshot is not on disk
+        cause = error
     process.kill()
     process.wait()
+    if cause is not None:
+        raise RuntimeError(f"Cannot sync ZooKeeper's snapshots in {home}: {cause}")
     raise RuntimeError(
         tr("ZooKeeper failed to start on port %(port)s. See %(log)s", port=port, log=log)
     )

@@ -1,6 +1,7 @@
 """Files outside the partition logs survive a power loss, once anything relies on them."""
 
 import base64
+import errno
 import filecmp
 import os
 import shutil
@@ -150,3 +151,21 @@ def test_the_first_snapshot_of_a_zookeeper_survives(volume):
     written = snapshot.read_bytes()
     cut_power(volume)
     assert snapshot.read_bytes() == written
+
+
+def test_a_zookeeper_whose_snapshot_cannot_be_synced_is_not_left_running(tmp_path, monkeypatch):
+    started = []
+
+    def fail(home, pid, port):
+        started.append(psutil.Process(pid))
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(zookeeper, "command", lambda home: ["sleep", "600"])
+    monkeypatch.setattr(zookeeper, "confirm_start", fail)
+    try:
+        with pytest.raises(RuntimeError, match="Input/output error"):
+            zookeeper.start(tmp_path, free_port())
+        assert not started[0].is_running()
+    finally:
+        with suppress(psutil.NoSuchProcess):
+            started[0].kill()

@@ -19,6 +19,7 @@ from kavka.audit.files import IS_CHANGE, AuditFile
 from kavka.client.copy.manifest import Manifest
 from kavka.client.copy.store import Store
 from kavka.config.option import ConfigError
+from kavka.management.instances import zookeeper
 from kavka.protocol import topics
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.replication.store.base import Create, StoreUnavailable
@@ -250,6 +251,19 @@ def test_a_new_key_is_rejected_until_its_file_is_written_again(volume, tmp_path,
     disks.run()
     drop_cache(volume)
     disks.run()
+
+
+def test_a_repeated_check_of_a_zookeeper_stores_its_snapshot(volume, monkeypatch):
+    monkeypatch.setattr(zookeeper, "is_serving", lambda pid, port: True)
+    snapshot = volume / "data/version-2/snapshot.0"
+    snapshot.parent.mkdir(parents=True)
+    with pool_exhausted(volume):
+        snapshot.write_bytes(b"x" * 100_000)
+        with pytest.raises(OSError, match=FAILED_WRITE):
+            zookeeper.confirm_start(volume, 0, 0)
+    assert zookeeper.confirm_start(volume, 0, 0)
+    drop_cache(volume)
+    assert snapshot.read_bytes() == b"x" * 100_000
 
 
 def test_a_key_in_use_stays_usable_after_a_failed_sync_of_its_file(volume, tmp_path, caplog):
