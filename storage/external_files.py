@@ -2,7 +2,7 @@
 
 import errno
 import os
-from collections.abc import Iterable
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from pathlib import PurePath
 from typing import Final
@@ -43,12 +43,11 @@ def sync_external(fs: FileSystem, path: str) -> bool:
     return True
 
 
-def sync_key_file(fs: FileSystem, path: str, log_dirs: Iterable[str]) -> bool:
+def sync_key_file(fs: FileSystem, path: str, log_dirs: Sequence[str], *, has_new_key: bool) -> bool:
     """Sync a key file; return False if a sync of its present contents has ever failed.
 
-    Only its owner may write the file again, and until then a sync succeeds without writing it. The
-    failure is therefore noted in ``log_dirs``, under the file's modification time. *May block
-    long.*
+    Until the file is written again, a sync succeeds without writing it. The failure is therefore
+    noted in ``log_dirs``, under the file's modification time. *May block long.*
     """
     found = fs.stat(path) if os.path.isfile(path) else None  # noqa: PTH113 (never raises)
     if found is None:
@@ -63,7 +62,11 @@ def sync_key_file(fs: FileSystem, path: str, log_dirs: Iterable[str]) -> bool:
         with suppress(OSError):  # the logs report a failed disk
             if fs.exists(each):
                 return False
-    return not _differs_on_disk(fs, path)
+    if _differs_on_disk(fs, path):
+        return False
+    if has_new_key and fs.redo_hidden_writes(path):
+        return sync_key_file(fs, path, log_dirs, has_new_key=False)
+    return True
 
 
 def _differs_on_disk(fs: FileSystem, path: str) -> bool:

@@ -270,6 +270,21 @@ class FileSystem:
                 return self.pread(file, size, offset)
         return data
 
+    def redo_hidden_writes(self, path: str) -> bool:
+        """Make the next sync write a whole file, if :meth:`read_uncached` may miss a failed write.
+
+        Btrfs answers from the cache where a file is compressed, or stored in its metadata. Returns
+        whether the file now needs a sync; it does not if this user may not write it.
+        """
+        if type(self) is not FileSystem or not platform.is_on_btrfs(path):
+            return False
+        try:
+            with contextlib.closing(self.open(path, write=True)) as file:
+                platform.mark_dirty(file.fileno())
+        except OSError:
+            return False
+        return True
+
     def atomic_write(
         self, path: str, data: Buffer, *, sync: bool = True, sync_name: bool = True
     ) -> None:

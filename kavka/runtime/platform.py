@@ -178,6 +178,9 @@ _F_OFD_SETLK: Final = 37  # on Linux; a Python built against an old C library la
 _PROBE_BUFFERS: Final = (bytearray(1),)  # the content is never used
 _SYNCFS_TYPES: Final = frozenset({"btrfs", "ext4", "tmpfs", "xfs"})
 _SYNC_FILE_RANGE_WAIT_BEFORE: Final = 1
+_MADV_POPULATE_WRITE: Final = 23  # since Linux 5.14
+_BTRFS_MAGIC: Final = 0x9123683E
+_STATFS_WORDS: Final = 64  # more than ``struct statfs`` has
 _PROT_NONE: Final = 0
 _MAP_FAILED: Final = -1
 _UNSUPPORTED: Final = frozenset(
@@ -244,6 +247,25 @@ def raise_write_error(fd: int) -> None:
         if (code := ctypes.get_errno()) not in _UNSUPPORTED | {errno.EPERM}:
             raise OSError(code, os.strerror(code))
     sync_data(fd)
+
+
+def is_on_btrfs(path: str) -> bool:
+    """Return whether a file is on Btrfs, whose device numbers the mount table does not list."""
+    if (statfs := _libc_function("statfs")) is None:
+        return False
+    import ctypes
+
+    found = (ctypes.c_ulong * _STATFS_WORDS)()
+    return statfs(os.fsencode(path), found) == 0 and found[0] == _BTRFS_MAGIC
+
+
+def mark_dirty(fd: int) -> None:
+    """Make Linux write a whole file again. Raises OSError, for example on a full volume.
+
+    No byte is stored, so this cannot undo what another program writes meanwhile.
+    """
+    with contextlib.suppress(ValueError), mmap.mmap(fd, 0) as pages:  # the file is empty
+        pages.madvise(_MADV_POPULATE_WRITE)
 
 
 class FilePin:

@@ -123,10 +123,11 @@ class KeyManager:
         from kavka.storage.external_files import KEY_FILE_ADVICE, sync_key_file
 
         directories = [*self._directories.online()]
-        if sync_key_file(self._fs, path, [each.path for each in directories]):
-            return
         in_use = {key_id for each in directories for key_id in _listed_key_ids(each)}
-        if keys and keys[-1].id.hex() not in in_use:
+        is_new = keys[-1].id.hex() not in in_use
+        if sync_key_file(self._fs, path, [each.path for each in directories], has_new_key=is_new):
+            return
+        if is_new:
             raise ConfigError(LOCATION, f"Cannot use the new key in {path}: {KEY_FILE_ADVICE}")
         log.error("The encryption keys are at risk: %s file=%s", KEY_FILE_ADVICE, path)
 

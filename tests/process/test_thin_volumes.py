@@ -8,6 +8,7 @@ import logging
 import os
 import resource
 import shutil
+import subprocess
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -251,6 +252,38 @@ def test_a_new_key_is_rejected_until_its_file_is_written_again(volume, tmp_path,
     disks.run()
     drop_cache(volume)
     disks.run()
+
+
+@pytest.mark.parametrize("volume", ["btrfs"], indirect=True)
+@pytest.mark.parametrize("is_offline", [False, True])
+def test_a_new_key_whose_failure_btrfs_hides_is_stored_before_its_use(volume, tmp_path, is_offline):
+    keys = Path(shutil.copyfile(ONE, volume / "keys"))  # so small that its metadata holds it
+    disks = Disks(tmp_path, **{LOCATION: str(keys)})
+    disks.run()
+    with pool_exhausted(volume), keys.open("a") as file:
+        file.write("#" * 100_000 + "\n" + Path(TWO).read_text())
+        file.flush()
+        with pytest.raises(OSError, match=FAILED_WRITE):
+            os.fsync(file.fileno())
+    written = keys.read_bytes()
+    if is_offline:
+        assert not run("encrypt", disks.paths[0], "--encryption-keys", str(keys)).returncode
+    else:
+        disks.run()
+    drop_cache(volume)
+    assert keys.read_bytes() == written
+
+
+def test_a_healthy_key_file_is_left_alone_where_possible(volume, tmp_path):
+    keys = Path(shutil.copyfile(ONE, volume / "keys"))
+    disks = Disks(tmp_path, **{LOCATION: str(keys)})
+    if volume.name == "btrfs":
+        disks.run()  # the key is no longer new
+    os.utime(keys, (1, 1))
+    disks.run()
+    assert keys.stat().st_mtime == 1
+    subprocess.run(["mount", "-o", "remount,ro", volume], check=True)
+    Disks(tmp_path / "other", **{LOCATION: str(keys)}).run()
 
 
 def test_a_repeated_check_of_a_zookeeper_stores_its_snapshot(volume, monkeypatch):

@@ -299,7 +299,9 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
         if encryption_keys is None:
             raise click.UsageError("Specify the key file with --encryption-keys FILE")
         keys = keyring(encryption_keys)
-        if not (decrypt or sync_key_file(FileSystem(), encryption_keys, directories)):
+        if not (
+            decrypt or sync_key_file(FileSystem(), encryption_keys, directories, has_new_key=True)
+        ):
             raise click.ClickException(f"{encryption_keys}: {KEY_FILE_ADVICE}")
         changes = [
             reencryption.reencrypt(
