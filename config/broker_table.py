@@ -423,7 +423,7 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("zookeeper.connection.timeout.ms", INT, None, None, HIGH, FIXED,
      "Timeout for connecting to ZooKeeper. If unset, zookeeper.session.timeout.ms applies."),
     ("zookeeper.max.in.flight.requests", INT, 10, AT_LEAST_1, HIGH, FIXED,
-     "Maximum number of unacknowledged requests to ZooKeeper."),
+     "Maximum number of unacknowledged requests to ZooKeeper. Values above 100 count as 100."),
     ("zookeeper.set.acl", BOOLEAN, False, None, HIGH, FIXED,
      "Create znodes with ACLs that allow only brokers to write."),
     ("zookeeper.ssl.client.enable", BOOLEAN, False, None, MEDIUM, FIXED,

@@ -12,8 +12,9 @@ when the connection broke is therefore resent alone, and fails with ``TooLarge``
 breaking the connection.
 
 Consecutive reads are batched into one request, because a new controller reads the state of every
-partition. Servers before ZooKeeper 3.6 reject such a request and close the connection, after which
-nodes are read one at a time.
+partition. Servers before ZooKeeper 3.6 reject such a request and close the connection, and their
+response can be lost. A lost batch is therefore resent alone too. If it is rejected or keeps
+breaking the connection, nodes are read one at a time from then on.
 
 The server's watches are lost with the connection. After reconnecting to the same session, every
 watched node is reread before anything else is sent, and its watches fire if it has changed.
@@ -73,11 +74,12 @@ from kavka.runtime.supervision import report_fatal
 logger = get_logger("kavka.store")
 
 _NO_NODE: Final = -1  # in place of a zxid, for a node that does not exist
+_IN_FLIGHT_MAX: Final = 100  # requests in flight cannot be cancelled, and may be applied twice
 _READ_BATCH_SIZE: Final = 100  # nodes per request
 _BATCHED_PATH_MAX: Final = 512  # a longer path is read in a request of its own
 _LARGE_BYTES: Final = 4096  # a larger request is suspected of breaking the connection
 _VERIFY_SECONDS: Final = 1.0  # between reads of a server whose data was not accepted
-_LOSSES_MAX: Final = 4  # connection losses after which a large request fails
+_LOSSES_MAX: Final = 4  # connection losses after which a large request or a batch is given up
 
 
 class _PendingRequest:
@@ -92,7 +94,7 @@ class _PendingRequest:
         self.future = future
         self.finish = finish  # gets the result or the exception
         self.path, self.size = _measure(request)
-        self.losses = 0  # connection losses while in flight; counted only for large requests
+        self.losses = 0  # connection losses while in flight; only of large requests and batches
 
 
 class ZooKeeperStore:
@@ -108,6 +110,7 @@ class ZooKeeperStore:
         self._closed: str | None = None  # the reason, once closed
         self._queue: deque[_PendingRequest] = deque()
         self._in_flight: deque[list[_PendingRequest]] = deque()
+        self._max_in_flight = min(settings.max_in_flight, _IN_FLIGHT_MAX)
         self._sending: asyncio.Handle | None = None
         self._read_batch_size = _READ_BATCH_SIZE
         self._connection = 0  # incremented on disconnect, so that stale results are ignored
@@ -116,6 +119,7 @@ class ZooKeeperStore:
         # The last zxid that each data watch and child watch has seen, by path.
         self._data_seen: dict[str, int] = {}
         self._children_seen: dict[str, int] = {}
+        self._rereads: list[_PendingRequest] = []  # of the watched nodes, after the last reconnect
         self._on_session_event: list[Callable[[SessionEvent], None]] = []
         self._verification: tuple[str, Callable[[bytes | None], bool]] | None = None
         self._state_changes = 0  # lets a verification see that its connection has ended
@@ -298,7 +302,7 @@ class ZooKeeperStore:
         if self._sending is not None:
             self._sending.cancel()
             self._sending = None
-        while self._connected and len(self._in_flight) < self._settings.max_in_flight:
+        while self._connected and len(self._in_flight) < self._max_in_flight:
             if self._in_flight and self._must_wait():
                 return
             group = self._next()
@@ -314,9 +318,9 @@ class ZooKeeperStore:
     def _must_wait(self) -> bool:
         """Return whether the next request must wait for the requests in flight to finish.
 
-        A large request that was in flight when the connection broke is resent alone, to find out
-        whether its size breaks the connection. Such a request waits for all earlier requests, and
-        all later requests wait for it.
+        A large request or a batch that was in flight when the connection broke is resent alone, to
+        find out whether it breaks the connection. Such a request waits for all earlier requests,
+        and all later requests wait for it.
         """
         return bool(self._in_flight[0][0].losses or (self._queue and self._queue[0].losses))
 
@@ -344,12 +348,17 @@ class ZooKeeperStore:
             for pending in group:
                 pending.finish(outcome)
         elif isinstance(outcome, StoreError):  # the server does not support batched reads
-            self._read_batch_size = 1
+            self._end_batching()
             self._queue.extendleft(reversed(group))
         else:
             for pending, each in zip(group, outcome, strict=True):
                 pending.finish(each)
         self._send()
+
+    def _end_batching(self) -> None:
+        if self._read_batch_size > 1:
+            logger.info("Stopped batching reads, which needs ZooKeeper 3.6 or newer")
+        self._read_batch_size = 1
 
     # -- watches ------------------------------------------------------------------------------
 
@@ -380,7 +389,9 @@ class ZooKeeperStore:
         After a reconnect, the rereads set the watches on the server again and reveal missed
         changes.
         """
-        looks: list[_PendingRequest] = []
+        for unfinished in self._rereads:  # of an earlier reconnect; they would pile up
+            unfinished.future.cancel()
+        looks = self._rereads = []
 
         def look(request: Request, finish: Callable[[Any], None]) -> None:
             looks.append(_PendingRequest(request, self._loop.create_future(), finish))
@@ -496,7 +507,7 @@ class ZooKeeperStore:
         """Handle a lost connection by queueing the in-flight requests to be sent again.
 
         A large request that has been in flight during several connection losses fails with
-        ``TooLarge`` instead.
+        ``TooLarge`` instead. Such a batch of reads ends the batching.
         """
         self._connected = False
         self._connection += 1
@@ -505,7 +516,9 @@ class ZooKeeperStore:
         for group in reversed(self._in_flight):
             first = group[0]
             if len(group) > 1:
-                self._read_batch_size = 1  # an old server disconnects on a batched read
+                first.losses += 1
+                if first.losses == _LOSSES_MAX:
+                    self._end_batching()
             elif first.size > _LARGE_BYTES:
                 first.losses += 1
                 if first.losses == _LOSSES_MAX:

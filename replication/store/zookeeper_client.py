@@ -243,6 +243,7 @@ class KazooAdapter:
             connection_retry=retry,
             logger=_kazoo_logger,
         )
+        _report_session_timeouts(self._client, handler.on_session_granted)
         self._client.add_listener(self._on_state)
         self._client.start_async()
 
@@ -363,6 +364,19 @@ class KazooAdapter:
             self._listener.on_failure("Handling a ZooKeeper event failed", error)
 
 
+def _report_session_timeouts(client: Any, report: Callable[[float], None]) -> None:
+    """Have kazoo's thread report the seconds that each server grants, which kazoo does not keep."""
+    connection = client._connection
+    connect = connection._connect
+
+    def connect_and_report(*arguments: Any) -> tuple[float, float]:
+        read_timeout_ms, connect_timeout_ms = connect(*arguments)
+        report(round(read_timeout_ms * 3 / 2) / 1000)  # kazoo reads for two thirds of a session
+        return read_timeout_ms, connect_timeout_ms
+
+    connection._connect = connect_and_report
+
+
 def _check_kazoo() -> None:
     """Raise StoreError if kazoo is too old, or the undocumented parts that we use have changed.
 
@@ -371,7 +385,7 @@ def _check_kazoo() -> None:
     from inspect import signature
 
     from kazoo.client import KazooClient
-    from kazoo.protocol import serialization
+    from kazoo.protocol import connection, serialization
     from kazoo.retry import KazooRetry
     from kazoo.version import __version__
 
@@ -390,6 +404,8 @@ def _check_kazoo() -> None:
     call = getattr(KazooClient, "_call", None)
     if call is None or len(signature(call).parameters) != 3:  # self, request, result
         changed.append("KazooClient._call")
+    if not hasattr(connection.ConnectionHandler, "_connect"):
+        changed.append("ConnectionHandler._connect")
     if not hasattr(KazooRetry().copy(), "retry_exceptions"):  # type: ignore[no-untyped-call]
         changed.append("KazooRetry.retry_exceptions")
     if changed:

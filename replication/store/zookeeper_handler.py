@@ -12,8 +12,9 @@ ZooKeeper's own client (``ClientCnxn`` and ``StaticHostProvider``) where the two
   kazoo counts from the last request that it sent, so each new request postpones the timeout.
 * An established connection needs no further file descriptor. kazoo opens one for every wait.
 * Data that TLS has already decrypted counts as readable. kazoo waits for the next packet.
+* Submitting a request never blocks. kazoo blocks once its wake-up socket is full.
 
-Everything here except ``hurry`` runs in kazoo's connection thread.
+Everything here except ``hurry`` and the wake-ups runs in kazoo's connection thread.
 """
 
 import random
@@ -23,7 +24,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from threading import Thread
+from threading import Lock, Thread
 from typing import Any
 
 from kazoo.handlers.threading import SequentialThreadingHandler
@@ -88,6 +89,39 @@ class _InlineQueue:
         call()
 
 
+class _WakeUps:
+    """Both ends of the socket pair that wakes kazoo's thread, as a counter. Thread-safe.
+
+    kazoo sends one byte per request, and leaves the bytes behind when a disconnect empties its
+    queue. About 270 would fill a socket and block the event loop, for which the thread may be
+    waiting. This socket holds a single byte for as long as any wake-up is due.
+    """
+
+    def __init__(self) -> None:
+        self._reader, self._writer = socket.socketpair()
+        self._lock = Lock()
+        self._count = 0
+
+    def fileno(self) -> int:
+        return self._reader.fileno()
+
+    def send(self, byte: bytes) -> None:
+        with self._lock:
+            if self._count == 0:
+                self._writer.send(byte)
+            self._count += 1
+
+    def recv(self, size: int) -> None:
+        with self._lock:
+            self._count -= 1
+            if self._count == 0:
+                self._reader.recv(size)
+
+    def close(self) -> None:
+        self._reader.close()
+        self._writer.close()
+
+
 class ConnectionHandler(SequentialThreadingHandler):
     """A kazoo handler without worker threads. Times are in seconds.
 
@@ -108,8 +142,9 @@ class ConnectionHandler(SequentialThreadingHandler):
         super().__init__()  # type: ignore[no-untyped-call]
         self.completion_queue = _InlineQueue()  # type: ignore[assignment]
         self._servers = deque(_Server(*each) for each in random.sample(servers, len(servers)))
-        self._session_timeout = session_timeout
-        self._round_timeout = min(session_timeout, connection_timeout)
+        self._requested_timeout = session_timeout
+        self._session_timeout = session_timeout  # or what the server has granted, if that is less
+        self._connection_timeout = connection_timeout
         self._tls = tls
         if tls is not None:
             tls()  # invalid stores must fail here, and not in the connection's thread
@@ -152,6 +187,10 @@ class ConnectionHandler(SequentialThreadingHandler):
     def dispatch_callback(self, callback: Any) -> None:
         callback.func(*callback.args)
 
+    def create_socket_pair(self) -> tuple[_WakeUps, _WakeUps]:
+        wake_ups = _WakeUps()
+        return wake_ups, wake_ups
+
     def create_connection(self, *_: object, **__: object) -> socket.socket:
         """Connect to the next server, whichever address kazoo asks for. Raises OSError."""
         self._servers.rotate(-1)
@@ -164,8 +203,9 @@ class ConnectionHandler(SequentialThreadingHandler):
         return self._socket
 
     def _connect(self, server: _Server) -> socket.socket:
-        addresses = server.resolve(self._round_timeout / len(self._servers))
-        timeout = self._round_timeout / max(len(self._servers), len(addresses))
+        round_timeout = min(self._session_timeout, self._connection_timeout)
+        addresses = server.resolve(round_timeout / len(self._servers))
+        timeout = round_timeout / max(len(self._servers), len(addresses))
         while True:
             self._deadline = time.monotonic() + timeout  # covers ZooKeeper's handshake too
             try:
@@ -183,6 +223,16 @@ class ConnectionHandler(SequentialThreadingHandler):
         except BaseException:
             connection.close()
             raise
+
+    def on_session_granted(self, timeout: float) -> None:
+        """Follow the session timeout of a new connection, which ``maxSessionTimeout`` caps."""
+        timeout = min(timeout, self._requested_timeout)
+        if timeout < self._session_timeout:
+            logger.warning(
+                "ZooKeeper granted less than zookeeper.session.timeout.ms granted_ms=%d",
+                round(timeout * 1000),
+            )
+        self._session_timeout = timeout
 
     def select(
         self,

@@ -1,9 +1,9 @@
-"""TCP proxies in front of brokers, for cutting their connections."""
+"""TCP proxies in front of brokers or ZooKeeper servers, for cutting or stalling connections."""
 
 import asyncio
 import contextlib
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from tests.support.broker_process import free_port
@@ -18,6 +18,10 @@ class Proxies:
         self._targets = dict(targets)
         self._writers: dict[int, set[asyncio.StreamWriter]] = {each: set() for each in targets}
         self._closed: set[int] = set()
+        self._is_flowing = asyncio.Event()
+        self._is_flowing.set()
+        self.on_data: Callable[[bytes], None] = lambda data: None
+        """A function that the proxies' thread calls before it passes data on."""
         self._loop = asyncio.new_event_loop()
         self._ready = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -41,6 +45,14 @@ class Proxies:
     def unblock(self, broker_id: int) -> None:
         """Accept connections to a broker again."""
         self._closed.discard(broker_id)
+
+    def stall(self) -> None:
+        """Hold back the data of all connections, in both directions."""
+        self._loop.call_soon_threadsafe(self._is_flowing.clear)
+
+    def resume(self) -> None:
+        """Pass the data on again."""
+        self._loop.call_soon_threadsafe(self._is_flowing.set)
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -88,6 +100,8 @@ class Proxies:
     async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError):
             while data := await reader.read(1 << 16):
+                self.on_data(data)
+                await self._is_flowing.wait()
                 writer.write(data)
                 await writer.drain()
         writer.transport.abort()

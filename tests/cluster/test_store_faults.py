@@ -8,22 +8,24 @@ import resource
 import socket
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 from kazoo.client import KazooClient
 from kazoo.protocol import serialization
+from kazoo.protocol.connection import ConnectionHandler
 
 from kavka.broker.embed import EmbeddedBroker
 from kavka.replication.store import zookeeper_handler
 from kavka.replication.store.base import SessionEvent, StoreError
 from kavka.replication.store.retrying import across_sessions
 from kavka.replication.store.zookeeper import ZooKeeperStore, parse_connect
-from kavka.replication.store.zookeeper_client import ZooKeeperSettings
+from kavka.replication.store.zookeeper_client import Exists, ZooKeeperSettings
 from tests.cluster.proxy import Proxies
-from tests.cluster.stores import ONLY, in_store, store_settings
+from tests.cluster.stores import ONLY, Scenario, in_store, store_settings
+from tests.java import class_path
 from tests.support.broker_process import free_port, running_broker, until, wait_for
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
@@ -137,6 +139,101 @@ def test_a_check_leaves_a_silent_server_long_before_the_timeout(zookeeper: ZooKe
         proxies.close()
 
 
+def test_a_silent_server_is_left_within_the_session_that_it_has_granted(tmp_path: Path) -> None:
+    async def scenario(store: ZooKeeperStore) -> None:
+        events: list[SessionEvent] = []
+        store.on_session_event(events.append)
+        for writer in set().union(*proxies._writers.values()):
+            proxies._loop.call_soon_threadsafe(writer.transport.pause_reading)
+        while len(events) < 2:
+            store.exists("/").cancel()  # each request postpones kazoo's own timeout
+            await asyncio.sleep(0.5)
+        assert events == [SessionEvent.SUSPENDED, SessionEvent.CONNECTED]
+
+    with ExitStack() as stack:
+        server = ZooKeeper(tmp_path, "maxSessionTimeout=9000\n")
+        stack.callback(server.stop)
+        proxies = Proxies(dict.fromkeys(range(2), server.start().port))
+        stack.callback(proxies.close)
+        servers = ",".join(f"127.0.0.1:{port}" for port in proxies.ports.values())
+        in_store(store_settings(server, servers=servers, max_in_flight=100), scenario)
+
+
+def in_store_that_may_block(settings: ZooKeeperSettings, scenario: Scenario) -> None:
+    """Run a scenario in a thread, because a blocked event loop could not fail the test."""
+    finished = threading.Event()
+
+    def run() -> None:
+        in_store(settings, scenario)
+        finished.set()
+
+    threading.Thread(target=run, daemon=True).start()
+    wait_for("the end of the scenario", finished.is_set, 15)
+
+
+def test_repeated_disconnects_do_not_block_the_event_loop(zookeeper: ZooKeeper) -> None:
+    proxy = Proxies({ONLY: zookeeper.port})
+    events: list[SessionEvent] = []
+
+    def has_lost_enough() -> bool:
+        return events.count(SessionEvent.SUSPENDED) >= 20
+
+    def cut_while_watches_are_restored(data: bytes) -> None:
+        if b"/watched" in data and not has_lost_enough():
+            proxy.cut(ONLY)
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        paths = [f"/watched{number}" for number in range(1000)]
+        await asyncio.gather(*(store.exists(path, lambda event: None) for path in paths))
+        store.on_session_event(events.append)
+        proxy.on_data = cut_while_watches_are_restored
+        proxy.cut(ONLY)
+        await until(has_lost_enough)
+        await store.exists("/")
+
+    with closing(proxy):
+        settings = store_settings(zookeeper, proxy.ports[ONLY], max_in_flight=1000)
+        in_store_that_may_block(settings, scenario)
+
+
+def test_the_client_accepts_any_number_of_requests_while_disconnected(zookeeper: ZooKeeper) -> None:
+    proxy = Proxies({ONLY: zookeeper.port})
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        events: list[SessionEvent] = []
+        store.on_session_event(events.append)
+        proxy.block(ONLY)
+        await until(lambda: events)
+        for _ in range(1000):  # as many wake-ups as a few disconnects can leave behind
+            store._client.submit(Exists("/"), lambda outcome: None)
+        proxy.unblock(ONLY)
+        assert await store.exists("/") is not None
+
+    with closing(proxy):
+        in_store_that_may_block(store_settings(zookeeper, proxy.ports[ONLY]), scenario)
+
+
+@pytest.mark.java
+def test_reads_work_with_a_server_that_has_no_batches(tmp_path: Path) -> None:
+    async def scenario(store: ZooKeeperStore) -> None:
+        session = store.session_id
+        paths = [f"/node{number}" for number in range(500)]
+        await asyncio.gather(*(store.create(path, path.encode()) for path in paths))
+        nodes = await asyncio.gather(*map(store.get, paths))
+        assert [data.decode() for data, _ in nodes] == paths
+        events: list[SessionEvent] = []
+        await store.exists("/")
+        store.on_session_event(events.append)
+        await asyncio.gather(*map(store.get, paths))
+        assert (events, store.session_id) == ([], session)
+
+    server = ZooKeeper(tmp_path, jars=class_path("2.3"))  # ZooKeeper 3.4
+    try:
+        in_store(store_settings(server.start()), scenario)
+    finally:
+        server.stop()
+
+
 @pytest.mark.parametrize("error", [OSError(errno.EMFILE, "Too many open files"), MemoryError()])
 def test_the_session_survives_any_error_while_reconnecting(
     zookeeper: ZooKeeper, monkeypatch: pytest.MonkeyPatch, error: Exception
@@ -189,7 +286,10 @@ def test_a_malformed_server_list_is_named(servers: str) -> None:
         asyncio.run(ZooKeeperStore.open(ZooKeeperSettings(servers)))
 
 
-@pytest.mark.parametrize(("owner", "name"), [(KazooClient, "_call"), (serialization, "SetData")])
+@pytest.mark.parametrize(
+    ("owner", "name"),
+    [(KazooClient, "_call"), (serialization, "SetData"), (ConnectionHandler, "_connect")],
+)
 def test_a_kazoo_with_other_internals_is_refused(
     zookeeper: ZooKeeper, monkeypatch: pytest.MonkeyPatch, owner: object, name: str
 ) -> None:

@@ -8,9 +8,10 @@ import signal
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -34,6 +35,8 @@ admin.enableServer=false
 """
 _numbers = itertools.count(1)
 
+Route = Callable[[int, Mapping[int, int]], Mapping[int, int]]
+
 
 def is_installed() -> bool:
     """Return whether ZooKeeper can be started on this machine."""
@@ -53,9 +56,10 @@ needs_zookeeper = pytest.mark.prerequisite(check=_require_zookeeper)
 
 
 class ZooKeeper:
-    """One ZooKeeper server, whose data persists across restarts."""
+    """One ZooKeeper server, whose data persists across restarts. ``jars`` selects a release."""
 
-    def __init__(self, directory: Path, settings: str = "") -> None:
+    def __init__(self, directory: Path, settings: str = "", jars: str = "") -> None:
+        self._jars = jars
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
         self.port = free_port()
@@ -81,6 +85,8 @@ class ZooKeeper:
         """Start the server without waiting for it."""
         with (self.directory / "zookeeper.log").open("ab") as log:
             java, *rest = java_command(os.environ)
+            if self._jars:
+                rest[rest.index("-cp") + 1] = self._jars
             quick = ["-Dzookeeper.fsync.warningthresholdms=60000", "-Dzookeeper.forceSync=no"]
             self.process = subprocess.Popen(
                 [java, *NO_VERIFICATION, *quick, *rest, str(self.directory / "zoo.cfg")],
@@ -150,16 +156,27 @@ def _own_path(address: str) -> str:
 
 
 class Ensemble:
-    """An ensemble of three servers, which tolerates one failure."""
+    """An ensemble of three servers, which tolerates one failure.
 
-    def __init__(self, directory: Path) -> None:
+    ``route`` gets a server's number and the others' ports for followers, by their numbers. It
+    returns the ports at which that server reaches them.
+    """
+
+    def __init__(
+        self, directory: Path, settings: str = "", route: Route = lambda number, ports: ports
+    ) -> None:
         numbers = range(1, 4)
-        voters = "".join(
-            f"server.{number}=127.0.0.1:{free_port()}:{free_port()}\n" for number in numbers
-        )
+        quorum_ports = {number: free_port() for number in numbers}
+        election_ports = {number: free_port() for number in numbers}
         self.members: list[ZooKeeper] = []
         for number in numbers:
-            member = ZooKeeper(directory / f"{number}", voters)
+            others = {each: port for each, port in quorum_ports.items() if each != number}
+            ports = {**quorum_ports, **route(number, others)}
+            voters = "".join(
+                f"server.{each}=127.0.0.1:{ports[each]}:{election_ports[each]}\n"
+                for each in numbers
+            )
+            member = ZooKeeper(directory / f"{number}", voters + settings)
             data = member.directory / "data"
             data.mkdir()
             (data / "myid").write_text(f"{number}")
@@ -178,8 +195,8 @@ class Ensemble:
 
 
 @contextmanager
-def running_ensemble(directory: Path) -> Iterator[Ensemble]:
-    ensemble = Ensemble(directory)
+def running_ensemble(directory: Path, **options: Any) -> Iterator[Ensemble]:
+    ensemble = Ensemble(directory, **options)
     try:
         for member in ensemble.members:
             member.launch()

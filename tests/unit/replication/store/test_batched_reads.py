@@ -106,7 +106,7 @@ def test_reads_fall_back_to_one_at_a_time_on_an_old_server() -> None:
     run(server, scenario)
 
 
-def test_reads_are_resent_in_order_after_an_old_server_disconnects() -> None:
+def test_reads_are_resent_in_order_after_a_disconnect() -> None:
     server = Server()
 
     async def scenario(store: ZooKeeperStore) -> None:
@@ -119,9 +119,73 @@ def test_reads_are_resent_in_order_after_an_old_server_disconnects() -> None:
         lost[0][1]([node("/wrong"), node("/wrong")])  # a stale response
         found = await read(server, *reads)
         assert [data for data, _ in (found[0], found[1], found[3])] == [b"/a", b"/b", b"/d"]
+        assert server.seen == [["/a", "/b"], "/c", "/d"]
+
+    run(server, scenario)
+
+
+async def lose_batch(server: Server) -> None:
+    await asyncio.sleep(0)
+    ((request, _),) = server.pending
+    assert isinstance(request, GetMany)
+    server.pending = []
+    server.change(ConnectionState.SUSPENDED)
+    server.change(ConnectionState.CONNECTED)
+
+
+def test_batching_outlasts_any_number_of_outages() -> None:
+    server = Server()
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        for _ in range(10):
+            reads = [store.get("/a"), store.get("/b")]
+            for _ in range(3):
+                await lose_batch(server)
+            await read(server, *reads)
+        assert server.seen == [["/a", "/b"]] * 10
+
+    run(server, scenario)
+
+
+def test_batching_ends_if_a_batch_keeps_breaking_the_connection() -> None:
+    server = Server()
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        reads = [store.get("/a"), store.get("/b")]
+        for _ in range(4):
+            await lose_batch(server)
+        await read(server, *reads)
+        await read(server, store.get("/c"), store.get("/d"))
         assert server.seen == ["/a", "/b", "/c", "/d"]
 
     run(server, scenario)
+
+
+def test_a_watch_is_restored_once_after_several_reconnects() -> None:
+    server = Server()
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        await read(server, store.get("/a", lambda event: None))
+        for _ in range(5):
+            server.change(ConnectionState.SUSPENDED)
+            server.pending = []
+            server.change(ConnectionState.CONNECTED)
+        assert len(server.pending) == 1
+
+    run(server, scenario)
+
+
+def test_at_most_100_requests_are_in_flight() -> None:
+    server = Server()
+
+    async def scenario() -> None:
+        store = await ZooKeeperStore.open(ZooKeeperSettings("nowhere", max_in_flight=1000), server)
+        reads = [store.exists("/a") for _ in range(1000)]
+        assert len(server.pending) == 100
+        await read(server, *reads)
+        await store.close()
+
+    asyncio.run(scenario())
 
 
 def test_session_expiry_fails_every_read_in_a_batch() -> None:
