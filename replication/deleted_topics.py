@@ -46,6 +46,12 @@ def add_id(topic_id: bytes) -> Operation:
     return Create(znodes.deleted_topic_path(topic_id))
 
 
+def require_unlisted(topic_id: bytes) -> list[Operation]:
+    """Return the operations that change nothing, but fail their transaction if an id is listed."""
+    # ZooKeeper has no other way to make a transaction depend on the absence of a znode.
+    return [add_id(topic_id), Delete(znodes.deleted_topic_path(topic_id))]
+
+
 async def write_to_topic(
     store: MetadataStore, name: str, topic_id: bytes, operations: Sequence[Operation]
 ) -> None:
@@ -64,14 +70,13 @@ async def multi_on_topic(
     A version check is not enough: a new topic of the same name has the same paths, and its versions
     start at zero again. Raises TopicDeleted, or the errors of ``store.multi``.
     """
-    # ZooKeeper has no other way to make a transaction depend on the absence of a znode.
-    require_unlisted = [add_id(topic_id), Delete(znodes.deleted_topic_path(topic_id))]
+    check = require_unlisted(topic_id)
     try:
-        await store.multi([*require_unlisted, *operations])
+        await store.multi([*check, *operations])
         return
     except MultiFailed as failure:
-        if failure.index >= len(require_unlisted):
-            raise MultiFailed(failure.index - len(require_unlisted), failure.error) from None
+        if failure.index >= len(check):
+            raise MultiFailed(failure.index - len(check), failure.error) from None
     if not await _is_in_use(store, name, topic_id):
         raise TopicDeleted(znodes.topic_path(name))
     await store.multi(operations)

@@ -72,6 +72,8 @@ class IsrManager:
         if offline and broker_id not in partition.isr.maximal:
             partition.remotes[broker_id].last_caught_up = NEVER
         if partition.should_join_isr(broker_id):
+            if self._adopt_stored_state(partition):
+                return  # the follower may have lost its records since it sent this fetch
             if self._metadata.is_alive(broker_id) and not offline:
                 self._write(partition, partition.expand_isr(broker_id))
         else:
@@ -125,23 +127,25 @@ class IsrManager:
             if partition.advance_high_watermark():
                 self._notify(partition)
 
-    def _adopt_stored_state(self, partition: Partition) -> None:
-        """Update the leader's ISR from the metadata cache, if the cached state is newer.
+    def _adopt_stored_state(self, partition: Partition) -> bool:
+        """Take the leader's ISR from the metadata cache if that is newer; return whether it was.
 
-        The cache can be newer because a follower that restarts after losing data removes itself
-        from the ISR in the metadata store; see ``unclean_start``.
+        The cache can be newer because a follower that restarts after losing data writes the state
+        in the metadata store; see ``unclean_start`` and ``late_isr_writes``.
         """
         state = self._metadata.partition(partition.topic, partition.index)
-        if state is not None and state.zk_version > partition.isr.partition_epoch:
-            found = StoredState(
-                leader=state.leader,
-                leader_epoch=state.leader_epoch,
-                isr=state.isr,
-                partition_epoch=state.zk_version,
-                eligible=state.eligible,
-            )
-            if partition.adopt(found):
-                self._notify(partition)
+        if state is None or state.zk_version <= partition.isr.partition_epoch:
+            return False
+        found = StoredState(
+            leader=state.leader,
+            leader_epoch=state.leader_epoch,
+            isr=state.isr,
+            partition_epoch=state.zk_version,
+            eligible=state.eligible,
+        )
+        if is_adopted := partition.adopt(found):
+            self._notify(partition)
+        return is_adopted
 
     def _write(self, partition: Partition, change: IsrChange) -> None:
         log.info(

@@ -1,6 +1,7 @@
 """Two Kavka brokers and one Apache Kafka 2.3.0 broker form a cluster with either controller."""
 
 import contextlib
+import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -356,3 +357,18 @@ def test_followers_find_the_log_start_of_a_kafka_leader(mixed: Mixed) -> None:
             assert delete_records(ours, 2, 1) == 1
         ours[2].start()
         wait_for("a full ISR", lambda: 2 in isr())
+
+
+@pytest.mark.long
+def test_a_kafka_leader_admits_a_follower_with_a_new_disk(mixed: Mixed) -> None:
+    ours = mixed.ours
+    ours.create(TOPIC, replica_assignment=[[KAFKA_ID, 1, 2]] * 3, min_insync_replicas="2")
+    writer = Writer(ours, TOPIC).start()
+    ours[2].kill()
+    ours.wait_for_isr(TOPIC, 2)
+    shutil.rmtree(ours[2].data_dir)
+    ours[2].start()
+    ours.wait_for_isr(TOPIC, 3)
+    writer.stop()
+    verify_records(writer)
+    assert ours.metadata().topics[TOPIC].partitions[0].leader == KAFKA_ID

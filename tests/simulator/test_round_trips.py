@@ -286,6 +286,19 @@ def test_restarts_and_elections(site):
     assert not site.too_slow
 
 
+def test_a_follower_with_a_new_disk(site):
+    cluster = site.cluster
+    site.create(site.first, site.second)
+    take_down(cluster, site.second)
+    site.settle()
+    second = cluster.nodes[site.second]
+    second.replace_disk()
+    second.start()
+    site.count("start with a new disk", 0.1, lambda: second.is_ready, fixed=100)
+    site.count("rejoin the ISRs", 0.15, lambda: site.are_in_sync(site.second), fixed=50)
+    assert not site.too_slow
+
+
 def test_concurrent_changes_keep_their_order():
     site = Site(0)
     tree = site.cluster.zookeeper.tree

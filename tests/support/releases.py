@@ -1,6 +1,8 @@
 """The source of earlier releases, from git."""
 
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 COMMITS = {"0.6.0": "641f75d3", "0.7.0": "021d9703", "0.8.0": "7ed049ef", "0.9.0": "8147caca"}
@@ -17,3 +19,16 @@ def unpack(commit: str, parent: Path) -> Path:
         archive = subprocess.check_output(command, cwd=Path(__file__).parents[2])
         subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
     return directory
+
+
+def launch_release(member, source):
+    """Start a cluster's broker from the result of ``unpack``, without waiting for it."""
+    arguments = [f"--set={name}={value}" for name, value in member.settings.items()]
+    with member.log_path.open("a") as log:
+        member.process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "kavka", "serve", *arguments],
+            env={**os.environ, "PYTHONPATH": str(source)},
+            stdout=subprocess.PIPE,
+            stderr=log,
+            text=True,
+        )

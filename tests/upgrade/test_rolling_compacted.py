@@ -3,10 +3,7 @@
 Run it with ``-s`` to see the longest wait of a write and of an offset commit.
 """
 
-import os
 import shutil
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tests import encryption
 from tests.cluster.kafka_cluster import Cluster
 from tests.support.broker_process import wait_for
-from tests.support.releases import COMMITS, unpack
+from tests.support.releases import COMMITS, launch_release, unpack
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, needs_zookeeper]
@@ -83,18 +80,6 @@ def read_table(client_settings, topic, partitions):
 def _commits(consumer, offsets):
     with suppress(KafkaException):  # the coordinator is moving
         return consumer.commit(offsets=offsets, asynchronous=False)
-
-
-def launch_release(member, source):
-    arguments = [f"--set={name}={value}" for name, value in member.settings.items()]
-    with member.log_path.open("a") as log:
-        member.process = subprocess.Popen(
-            [sys.executable, "-P", "-m", "kavka", "serve", *arguments],
-            env={**os.environ, "PYTHONPATH": str(source)},
-            stdout=subprocess.PIPE,
-            stderr=log,
-            text=True,
-        )
 
 
 def await_cleanings(member):

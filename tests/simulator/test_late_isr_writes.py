@@ -1,0 +1,108 @@
+"""A leader's late ISR write does not admit a replica that has lost its records meanwhile."""
+
+import pytest
+
+from kavka.protocol.errors import ErrorCode
+from kavka.replication import znodes
+from kavka.replication.store.base import Delete
+from tests.simulator import node
+from tests.simulator.cluster import TP, Cluster
+from tests.simulator.lagging_store import LaggingStore
+from tests.simulator.steps import OLD_PROTOCOL, RECORDS, pass_time, produce, start, state, take_down
+
+pytestmark = pytest.mark.simulator
+
+
+@pytest.fixture(autouse=True)
+def followers(monkeypatch):
+    monkeypatch.setattr(node, "SimStore", LaggingStore)
+
+
+def lose_disk(machine):
+    machine.kill(power=False)
+    machine.replace_disk()
+
+
+def lose_power(machine):
+    machine.kill(power=True)
+
+
+def versions(cluster):
+    return [cluster.zookeeper.tree.exists(znodes.state_path(*tp)).version for tp in cluster.tps]
+
+
+def without_broker_2(partitions=1, **settings):
+    """Return a cluster with records, in which broker 2 is down and broker 3 is the controller."""
+    cluster = Cluster(partitions, min_insync_replicas="2", **settings)
+    take_down(cluster, 2)
+    cluster.wait(lambda: all(cluster.isr(tp) == {1, 3} for tp in cluster.tps))
+    while cluster.controller() != 3:
+        cluster.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+        cluster.zookeeper.fire_watches()
+        pass_time(cluster, 1)
+    produce(cluster, RECORDS)
+    return cluster
+
+
+def on_state_write(store, action):
+    """Call ``action`` before a store's next write of the partition's state."""
+
+    def on_write(paths):
+        if znodes.state_path(*TP) in paths:
+            store.on_write = lambda paths: None
+            action()
+
+    store.on_write = on_write
+
+
+@pytest.mark.parametrize("loss", [lose_disk, lose_power])
+@pytest.mark.parametrize("arrival", ["before the start", "during the start", "after the start"])
+def test_a_complete_replica_takes_over(loss, arrival):
+    cluster = without_broker_2()
+    leader, follower = cluster.nodes[1], cluster.nodes[2]
+    lagging = leader.process.store
+    on_state_write(lagging, lagging.stall)
+    follower.start()
+    cluster.wait(lambda: lagging.waiting)
+
+    loss(follower)
+    cluster.network.cut(1, 2)  # the leader never learns of the loss
+    if arrival == "before the start":
+        lagging.catch_up()
+    follower.start()
+    if arrival == "during the start":
+        cluster.wait(lambda: follower.process.store)
+        on_state_write(follower.process.store, lagging.catch_up)
+    cluster.wait(lambda: follower.is_ready)
+    if lagging.waiting:
+        lagging.catch_up()
+
+    leader.kill(power=False)
+    cluster.wait(lambda: state(cluster).leader in (2, 3))
+    assert state(cluster).leader == 3
+    cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
+
+
+def test_the_leader_admits_the_replica_once_it_has_caught_up():
+    cluster = without_broker_2(120)
+    cluster.nodes[2].replace_disk()
+    start(cluster, 2)
+    cluster.wait(lambda: all(cluster.isr(tp) == {1, 2, 3} for tp in cluster.tps))
+    assert cluster.log(2).log_end_offset == RECORDS
+    assert cluster.produce(b"more") is ErrorCode.NONE
+
+
+@pytest.mark.parametrize(
+    ("is_wiped", "settings", "writes"),
+    [(True, {}, 1), (False, {}, 0), (True, OLD_PROTOCOL, 0)],
+    ids=["wiped", "merely killed", "fixed protocol"],
+)
+def test_states_are_rewritten_only_after_a_loss_and_never_for_kafka(is_wiped, settings, writes):
+    cluster = without_broker_2(3, **settings)
+    if is_wiped:
+        cluster.nodes[2].replace_disk()
+    cluster.network.cut(1, 2)
+    states, before = cluster.zookeeper.states(), versions(cluster)
+    start(cluster, 2)
+    assert versions(cluster) == [each + writes for each in before]
+    assert cluster.zookeeper.states() == states
