@@ -42,6 +42,7 @@ from kavka.protocol.topics import require_topic_name
 from kavka.replication.controller.operations import store_failure, store_timeout
 from kavka.replication.controller.override_store import ConcurrentChange, OverrideStore
 from kavka.replication.deleted_topics import TopicDeleted
+from kavka.replication.metadata import is_same_topic
 from kavka.replication.store.base import ANY_VERSION, StoreError
 from kavka.replication.znodes import DEFAULT_ENTITY, group_node
 from kavka.runtime.loggers import get_logger
@@ -501,10 +502,13 @@ class ConfigAdmin:
     async def _change_topic(
         self, name: str, changes: Sequence[ConfigChange], validate_only: bool
     ) -> None:
+        id_at_arrival = self._topic_id(name)
         async with store_timeout(), self._altering_topics.setdefault(name, asyncio.Lock()):
             # As in Kafka, an invalid change is reported before an unknown topic.
             is_known = name in self._metadata.topics
             topic_id = self._topic_id(name)  # the name may pass to a new topic during the read
+            if not is_same_topic(topic_id, id_at_arrival):
+                raise _unknown_topic(name)
             overrides, version = await self._read("topics", name) if is_known else ({}, ANY_VERSION)
             for change in changes:
                 apply(change, overrides, ConfigResourceType.TOPIC)

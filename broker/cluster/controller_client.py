@@ -1,12 +1,13 @@
 """The connections over which a broker forwards admin requests to the controller."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack, suppress
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.requests.request import Disconnect
 from kavka.protocol.messages.k58_envelope import EnvelopeRequest, EnvelopeResponse
-from kavka.replication.controller.operations import STORE_TIMEOUT_S, check_precondition
+from kavka.replication.controller.operations import STORE_TIMEOUT_S
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
 if TYPE_CHECKING:
@@ -33,9 +34,13 @@ class ControllerClient:
         self._free_connections = asyncio.Semaphore(CONNECTIONS_MAX)
 
     async def forward(
-        self, metadata: "MetadataCache", envelope: EnvelopeRequest, timeout_ms: int
+        self,
+        metadata: "MetadataCache",
+        envelope: EnvelopeRequest,
+        timeout_ms: int,
+        check: Callable[[], Awaitable[None]],
     ) -> EnvelopeResponse | None:
-        """Send an envelope at most once. Return None if it has not been sent.
+        """Send an envelope at most once, after ``check``. Return None if it has not been sent.
 
         Raises Disconnect if the response is lost. An error code would tell the client that its
         request has had no effect.
@@ -43,7 +48,7 @@ class ControllerClient:
         async with AsyncExitStack() as held:
             try:
                 async with asyncio.timeout(_CONNECT_SECONDS):
-                    await check_precondition()
+                    await check()
                     await held.enter_async_context(self._free_connections)
                     client = await self._connect(metadata)
             except TimeoutError:

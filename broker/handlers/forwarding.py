@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kavka.broker.requests.forwarded import AdminClientConnection, ForwardedConnection
 from kavka.broker.requests.request import THROTTLE_EXEMPT
 from kavka.broker.security.authorization import checks_acls, is_admitted
-from kavka.protocol import headers
+from kavka.protocol import headers, keys
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.protocol.schema import Message
 from kavka.runtime.loggers import get_logger
@@ -71,11 +71,17 @@ async def _forward(broker: "Broker", request: "Request", body: Message) -> bytes
     connection: object = request.connection
     is_forwarded = isinstance(connection, ForwardedConnection)
     may_be_kafka = broker.config.has_fixed_protocol  # the controller, which then lacks envelopes
-    if broker.config.embedded or broker.peers is None or is_forwarded or may_be_kafka:
+    fence = broker.dispatcher.admin_fence  # None on a standalone broker
+    if fence is None or broker.peers is None or is_forwarded or may_be_kafka:
         return None
-    response = await broker.peers.controller.forward(
-        broker.metadata, _envelope(broker, request, body), getattr(body, "timeout_ms", 0)
-    )
+
+    async def check() -> None:
+        if request.key in keys.ADMIN_WRITES:
+            await fence.check_before_forwarding(request.connection)
+
+    envelope = _envelope(broker, request, body, fence.broker_epoch)
+    timeout_ms = getattr(body, "timeout_ms", 0)
+    response = await broker.peers.controller.forward(broker.metadata, envelope, timeout_ms, check)
     if response is None:
         return None
     if response.response_data is None:
@@ -88,7 +94,9 @@ async def _forward(broker: "Broker", request: "Request", body: Message) -> bytes
     return response.response_data[start:]
 
 
-def _envelope(broker: "Broker", request: "Request", body: Message) -> "EnvelopeRequest":
+def _envelope(
+    broker: "Broker", request: "Request", body: Message, broker_epoch: int
+) -> "EnvelopeRequest":
     # Imported late, because a standalone broker never forwards.
     from kavka.protocol.messages.k58_envelope import AdminClientData, EnvelopeRequest
 
@@ -101,6 +109,7 @@ def _envelope(broker: "Broker", request: "Request", body: Message) -> "EnvelopeR
         listener=connection.endpoint.name,
         security_protocol=connection.endpoint.protocol,
         needs_acls=checks_acls(broker),
+        broker_epoch=broker_epoch,
     )
     sized_frame = headers.encode_request(
         request.key, request.version, request.correlation_id, request.client_id, body

@@ -25,10 +25,9 @@ from kavka.protocol.messages.k31_delete_acls import (
     DeleteAclsRequest,
     DeleteAclsResponse,
 )
+from kavka.runtime.time_slicing import iterate_in_slices
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
     from kavka.broker.security.acl.model import (
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from kavka.broker.security.acl.store import AclStore
 
 _ResultsByAcl: TypeAlias = "dict[AclBinding, list[DeleteAclsFilterResult]]"
+_Selections: TypeAlias = "list[tuple[AclBindingFilter, DeleteAclsFilterResult]]"
 _Removal: TypeAlias = "tuple[frozenset[AclEntry], KafkaError | None]"
 
 
@@ -51,8 +51,16 @@ async def handle(
     if acls is None:
         return _fail_all(ErrorCode.SECURITY_DISABLED, NO_AUTHORIZER, body)
     results = [DeleteAclsFilterResult() for _ in body.filters]
+    selections = await broker.scheduler.complete(_parse(request, body, results))
+    if any(_single_acl(selection) is None for selection, _ in selections):
+        try:
+            await acls.catch_up()
+        except KafkaError as error:
+            async for selection, result in iterate_in_slices(selections, 100):
+                _fail(request, selection.name, result, error)
+            return DeleteAclsResponse(filter_results=results)
     # Evaluate all filters before removing anything.
-    by_pattern = await broker.scheduler.complete(_evaluate(request, acls, body, results))
+    by_pattern = await broker.scheduler.complete(_evaluate(acls, selections))
 
     async def remove(pattern: "ResourcePattern") -> _Removal:
         entries = frozenset(binding.entry for binding in by_pattern[pattern])
@@ -66,41 +74,49 @@ async def handle(
     return DeleteAclsResponse(filter_results=results)
 
 
-def _evaluate(
-    request: "Request",
-    acls: "AclStore",
-    body: DeleteAclsRequest,
-    results: list[DeleteAclsFilterResult],
-) -> "SlicedWork[dict[ResourcePattern, _ResultsByAcl]]":
-    """Return the ACLs to delete, each with the results of the filters that select it."""
-    by_pattern: dict[ResourcePattern, _ResultsByAcl] = {}
+def _parse(
+    request: "Request", body: DeleteAclsRequest, results: list[DeleteAclsFilterResult]
+) -> "SlicedWork[_Selections]":
+    """Return each valid filter with its result, and set the errors of the others."""
+    selections: _Selections = []
     for result, requested in zip(results, body.filters, strict=True):
         yield
         try:
-            selection = filter_from(requested)
+            selections.append((filter_from(requested), result))
         except KafkaError as error:
-            result.error_code, result.error_message = error.code, error.message
-            audit(request, "DeleteAcls", requested.resource_name_filter or "*", error.code)
-            continue
-        for binding in (yield from _selected(acls, selection)):
+            _fail(request, requested.resource_name_filter, result, error)
+    return selections
+
+
+def _fail(
+    request: "Request", name: str | None, result: DeleteAclsFilterResult, error: KafkaError
+) -> None:
+    result.error_code, result.error_message = error.code, error.message
+    audit(request, "DeleteAcls", name or "*", error.code)
+
+
+def _single_acl(selection: "AclBindingFilter") -> "AclBinding | None":
+    """Return the ACL that a filter specifies in full, or None if the cache must be searched.
+
+    Deleting that ACL from the metadata store shows whether it exists.
+    """
+    only = selection.only
+    return only if only is not None and is_valid_znode_name(only.pattern.name) else None
+
+
+def _evaluate(
+    acls: "AclStore", selections: _Selections
+) -> "SlicedWork[dict[ResourcePattern, _ResultsByAcl]]":
+    """Return the ACLs to delete, each with the results of the filters that select it."""
+    by_pattern: dict[ResourcePattern, _ResultsByAcl] = {}
+    for selection, result in selections:
+        yield
+        single = _single_acl(selection)
+        selected = [single] if single is not None else (yield from acls.table.find(selection))
+        for binding in selected:
             by_pattern.setdefault(binding.pattern, {}).setdefault(binding, []).append(result)
             yield
     return by_pattern
-
-
-def _selected(
-    acls: "AclStore", selection: "AclBindingFilter"
-) -> "SlicedWork[Sequence[AclBinding]]":
-    """Return the ACLs that match a filter.
-
-    If the filter specifies exactly one ACL, that ACL is returned without checking this broker's
-    cache, because a new ACL may not have reached the cache yet. The caller finds out whether the
-    ACL exists when deleting the ACL from the metadata store.
-    """
-    only = selection.only
-    if only is not None and is_valid_znode_name(only.pattern.name):
-        return [only]
-    return (yield from acls.table.find(selection))
 
 
 async def _report(

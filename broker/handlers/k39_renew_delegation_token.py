@@ -27,6 +27,7 @@ async def handle(
     try:
         require_authenticated(request)
         store = token_store(broker.authentication)
+        await store.catch_up()
         token = store.tokens.renewed(requester_of(request), body.hmac, body.renew_period_ms)
         await store.put(token)
     except KafkaError as error:

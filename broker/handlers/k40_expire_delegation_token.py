@@ -27,6 +27,7 @@ async def handle(
     try:
         require_authenticated(request)
         store = token_store(broker.authentication)
+        await store.catch_up()
         token, expired_now = store.tokens.expired(
             requester_of(request), body.hmac, body.expiry_time_period_ms
         )

@@ -1,8 +1,12 @@
-"""The fence against admin writes that were sent before this broker lost its registration.
+"""The fence that keeps admin writes from acting on an outdated view of the cluster.
 
 While a broker is paused or cut off, its clients give up and repeat their requests elsewhere. The
 abandoned requests arrive when it returns, and could delete a recreated topic or revive a deleted
 user. A client's close can arrive later still, so the age of the connection decides.
+
+A broker's ZooKeeper server can also lag behind its ensemble. It may then show a registration that
+has ended, or make a write look needless. Each request therefore syncs once before its first read.
+A sync is a transaction, so a request that never gets that far, such as a denied one, causes none.
 """
 
 import asyncio
@@ -10,12 +14,16 @@ import math
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kavka.broker.requests.forwarded import AdminClientConnection
 from kavka.broker.requests.request import Disconnect
+from kavka.protocol.messages.k58_envelope import NO_BROKER_EPOCH
 from kavka.replication import znodes
 from kavka.replication.controller.operations import precondition
-from kavka.replication.store.base import StoreError
+from kavka.replication.store.base import StoreError, read_stats
+from kavka.replication.store.sync import sync
 
 if TYPE_CHECKING:
+    from kavka.broker.network.connection import Connection
     from kavka.replication.store.base import MetadataStore
     from kavka.runtime.clock import Clock
 
@@ -32,33 +40,49 @@ class AdminFence:
     """The judge of the admin writes to one broker of a cluster. Owned by the event loop."""
 
     def __init__(self, node_id: int, store: "MetadataStore", clock: "Clock") -> None:
-        self._path = znodes.broker_path(node_id)
+        self.broker_epoch = NO_BROKER_EPOCH
+        self._node_id = node_id
         self._store = store
         self._clock = clock
-        self._broker_epoch: int | None = None
         self._rejoined_at = -math.inf
 
     def note_registration(self, broker_epoch: int) -> None:
         """Fence the open connections, unless the broker is starting: it listens first."""
-        if self._broker_epoch is not None:
+        if self.broker_epoch != NO_BROKER_EPOCH:
             self._rejoined_at = self._clock.monotonic()
-        self._broker_epoch = broker_epoch
+        self.broker_epoch = broker_epoch
 
     def check_age(self, connected_at: float) -> None:
         """Raise StaleConnection if a connection is older than the latest registration."""
         if connected_at < self._rejoined_at:
             raise StaleConnection(_REASON)
 
-    async def guard(self, connected_at: float, handle: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run a handler, which may store or forward its request only if the registration stands.
+    async def check_before_forwarding(self, connection: "Connection") -> None:
+        """Raise StaleConnection if this broker's ZooKeeper server shows that it was replaced.
 
-        A broker that resumes reads its sockets before it learns that it was replaced.
+        This does not sync, because the controller may still deny the request. The controller checks
+        the registration again after its own sync, unless it runs 0.11.0 or older.
         """
-        is_current = asyncio.ensure_future(self._is_current(connected_at))
+        if not await self._is_current(connection):
+            raise StaleConnection(_REASON)
+
+    async def guard(
+        self, connection: "Connection", handle: Callable[[], Coroutine[Any, Any, T]]
+    ) -> T:
+        """Run a handler, which may use the store only after a sync, and if the registration stands.
+
+        A broker that resumes reads its sockets before it learns that it was replaced. If another
+        broker has forwarded the request, its registration must stand too.
+        """
+        is_current: asyncio.Future[bool] | None = None
+        has_ended = False
 
         async def confirm() -> None:
-            if is_current.cancelled():  # the caller is background work that outlives the handler
+            nonlocal is_current
+            if has_ended:  # the caller is background work that outlives the handler
                 return
+            if is_current is None:
+                is_current = asyncio.ensure_future(self._sync_and_check(connection))
             if not await asyncio.shield(is_current):
                 raise StaleConnection(_REASON)
 
@@ -67,12 +91,33 @@ class AdminFence:
             return await handle()
         finally:
             precondition.reset(token)
-            is_current.cancel()
+            has_ended = True
+            if is_current is not None:
+                is_current.cancel()
 
-    async def _is_current(self, connected_at: float) -> bool:
+    async def _sync_and_check(self, connection: "Connection") -> bool:
         try:
-            stat = await self._store.exists(self._path)
+            # Both share a round trip, because the store keeps their order.
+            _, is_current = await asyncio.gather(
+                sync(self._store, znodes.BROKER_IDS), self._is_current(connection)
+            )
         except StoreError:  # the session has ended
             return False
-        is_registered = stat is not None and stat.czxid == self._broker_epoch
-        return is_registered and connected_at >= self._rejoined_at
+        return is_current
+
+    async def _is_current(self, connection: "Connection") -> bool:
+        epochs = {**_forwarder_of(connection), self._node_id: self.broker_epoch}
+        expected = {znodes.broker_path(broker_id): epoch for broker_id, epoch in epochs.items()}
+        try:
+            stats = await read_stats(self._store, [*expected])
+        except StoreError:  # the session has ended
+            return False
+        stored = {path: stat.czxid for path, stat in stats.items()}
+        return stored == expected and connection.since >= self._rejoined_at
+
+
+def _forwarder_of(connection: object) -> dict[int, int]:
+    """Return the epoch of the broker that has forwarded a request, by its id, if it is known."""
+    if isinstance(connection, AdminClientConnection) and connection.broker_epoch != NO_BROKER_EPOCH:
+        return {connection.broker_id: connection.broker_epoch}
+    return {}

@@ -550,11 +550,10 @@ class Dispatcher:
         request.message = body = codec.decode(route.request_class, request.body, request.version)
         assert route.handle is not None
         if self.admin_fence is not None and route.key in keys.ADMIN_WRITES:
-            connected_at = request.connection.since
-            self.admin_fence.check_age(connected_at)
+            self.admin_fence.check_age(request.connection.since)
             if route.is_coroutine:  # the others do not use the metadata store
                 handle = partial(route.handle, self._broker, request, body)
-                guarded = self.admin_fence.guard(connected_at, handle)
+                guarded = self.admin_fence.guard(request.connection, handle)
                 return respond_in_task(self._broker, self._encode_later(request, guarded))
         result = route.handle(self._broker, request, body)
         if route.is_generator:

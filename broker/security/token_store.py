@@ -29,6 +29,7 @@ from kavka.replication.store.base import (
 from kavka.replication.store.notifications import ChangeNotificationListener
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.store.sizes import check_child_limit
+from kavka.replication.store.sync import sync
 from kavka.replication.znodes import BadNode, desanitize, sanitize
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
@@ -92,6 +93,14 @@ class DelegationTokenStore:
     async def settled(self) -> None:
         """Wait until the notifications received so far have been applied."""
         await self._changes.settled()
+
+    async def catch_up(self) -> None:
+        """Bring ``tokens`` up to date, so that a write can select from it. Raises KafkaError."""
+        try:
+            async with store_timeout():
+                await self._changes.catch_up()
+        except StoreError as error:
+            raise store_failure(error) from error
 
     def new_id(self) -> str:
         """Return a new random token id."""
@@ -161,12 +170,15 @@ class DelegationTokenStore:
 
     async def remove_expired(self) -> None:
         """Remove the expired tokens."""
-        for token in self.tokens.expired_tokens():
-            try:
+        if not self.tokens.expired_tokens():
+            return
+        try:
+            await sync(self._store, TOKENS)  # another broker may have renewed one
+            await self.catch_up()
+            for token in self.tokens.expired_tokens():
                 await self.remove(token)
-            except KafkaError as error:
-                log.warning("Failed to remove an expired delegation token: %s", error)
-                return
+        except (KafkaError, StoreError) as error:
+            log.warning("Failed to remove an expired delegation token: %s", error)
 
 
 # -- znode format -------------------------------------------------------------------------------

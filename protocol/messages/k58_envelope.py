@@ -3,7 +3,21 @@
 All versions use the flexible encoding, with compact lengths and tagged fields.
 """
 
-from kavka.protocol.schema import Message, Struct, binary, boolean, int16, int32, nested, string
+from typing import Final
+
+from kavka.protocol.schema import (
+    Message,
+    Struct,
+    binary,
+    boolean,
+    int16,
+    int32,
+    int64,
+    nested,
+    string,
+)
+
+NO_BROKER_EPOCH: Final = -1
 
 
 class AdminClientData(Struct):
@@ -19,6 +33,7 @@ class AdminClientData(Struct):
     listener: str = string()
     security_protocol: str = string()
     needs_acls: bool = boolean()  # the forwarding broker checks ACLs
+    broker_epoch: int = int64(default=NO_BROKER_EPOCH, tag=0)  # of the forwarding broker
 
 
 class EnvelopeRequest(Message, key=58, versions=(0, 0), flexible=0):

@@ -379,6 +379,8 @@ class Controller:
         ``timeout_ms``, its result has the error REQUEST_TIMED_OUT, but the topic is created all the
         same. If ``timeout_ms`` is not positive, REQUEST_TIMED_OUT is returned without waiting.
         """
+        if not topics:  # a request that is denied altogether must cause no sync
+            return []
         results: dict[str, CreatedTopic] = {}
         planned: list[PlannedTopic] = []
         remaining = PARTITIONS_PER_TOPIC_MAX
@@ -437,7 +439,11 @@ class Controller:
         """Add partitions and wait until each has a leader in the metadata cache."""
         began = self._clock.monotonic()
         extending = self._admin.extend(
-            topics, shutting_down=self._shutting_down(), validate_only=validate_only, permit=permit
+            topics,
+            self._metadata.topics,
+            shutting_down=self._shutting_down(),
+            validate_only=validate_only,
+            permit=permit,
         )
         outcomes = await _write_outcomes(extending, [topic.topic for topic in topics], timeout_ms)
         if validate_only:
@@ -480,7 +486,8 @@ class Controller:
         """
         began = self._clock.monotonic()
         ids = {name: self._metadata.topic_id(name) for name in names}
-        outcomes = await _write_outcomes(self._admin.mark_for_deletion(names), names, timeout_ms)
+        marking = self._admin.mark_for_deletion(names, self._metadata.topics)
+        outcomes = await _write_outcomes(marking, names, timeout_ms)
         marked = [name for name in names if outcomes[name] is None]
         await self._event_done.until(
             lambda: all(self._is_gone(name, ids[name]) for name in marked),
@@ -633,6 +640,9 @@ async def _write_outcomes(
     Return those outcomes. If the store fails or times out, return that error as the outcome of
     every topic in ``names``.
     """
+    if not names:  # a request that is denied altogether must cause no sync
+        writing.close()
+        return {}
     try:
         return await _from_store(writing, timeout_ms)
     except KafkaError as error:

@@ -17,13 +17,11 @@ STORE_TIMEOUT_S: Final = 20.0  # for requests that have no timeout of their own
 precondition: Final[ContextVar[Callable[[], Awaitable[None]] | None]] = ContextVar(
     "precondition", default=None
 )
-"""The check that the current request must pass before it is stored or forwarded."""
+"""The check that the current request must pass before it uses the store.
 
-
-async def check_precondition() -> None:
-    """Wait until the current request may take effect, or raise the reason why it may not."""
-    if (check := precondition.get()) is not None:
-        await check()
+It raises the reason why the request may not take effect. Once it has passed, reads show every
+change that any broker had confirmed when the request arrived.
+"""
 
 
 @contextlib.asynccontextmanager
@@ -36,7 +34,8 @@ async def store_timeout(timeout_ms: int = 0) -> AsyncIterator[None]:
     """
     try:
         async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else STORE_TIMEOUT_S):
-            await check_precondition()
+            if (check := precondition.get()) is not None:
+                await check()
             yield
     except TimeoutError:
         raise KafkaError(

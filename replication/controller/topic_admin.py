@@ -336,18 +336,22 @@ class TopicAdmin:
     async def extend(
         self,
         topics: Sequence[NewPartitions],
+        at_arrival: Mapping[str, TopicMetadata],
         *,
         shutting_down: Collection[int],
         validate_only: bool,
         permit: MutationQuotaCheck | None = None,
     ) -> dict[str, Outcome]:
-        """Add partitions to topics in the store; return each topic's error, or None for success."""
+        """Add partitions to topics in the store; return each topic's error, or None for success.
+
+        For ``at_arrival``, see :meth:`mark_for_deletion`.
+        """
         outcomes: dict[str, Outcome] = {}
         known: list[NewPartitions] = []
         remaining = PARTITIONS_PER_TOPIC_MAX
         for topic in topics:
-            existing = self._metadata.topics.get(topic.topic)
-            if existing is None:
+            existing = at_arrival.get(topic.topic)
+            if existing is None or not self._metadata_lists(existing):
                 outcomes[topic.topic] = _unknown(topic.topic)
                 continue
             remaining -= max(topic.total - len(existing.partitions), 0)
@@ -360,6 +364,10 @@ class TopicAdmin:
             lambda topic: self._extend_one(topic, brokers, validate_only, permit), known
         )
         return {**outcomes, **_outcomes([topic.topic for topic in known], results)}
+
+    def _metadata_lists(self, topic: TopicMetadata) -> bool:
+        listed = self._metadata.topic_id(topic.name)
+        return listed is not None and is_same_topic(listed, topic.topic_id)
 
     async def _extend_one(
         self,
@@ -453,11 +461,16 @@ class TopicAdmin:
 
     # -- deletion -----------------------------------------------------------------------------
 
-    async def mark_for_deletion(self, names: Sequence[str]) -> dict[str, Outcome]:
-        """Mark topics for deletion in the store. The controller then deletes them."""
-        topics = self._metadata.topics
-        known = [name for name in names if name in topics]
-        results = await gather_in_batches(self._mark_one, [topics[name] for name in known])
+    async def mark_for_deletion(
+        self, names: Sequence[str], at_arrival: Mapping[str, TopicMetadata]
+    ) -> dict[str, Outcome]:
+        """Mark topics for deletion in the store. The controller then deletes them.
+
+        ``at_arrival`` has the topics as they were when the request arrived. While it waited for the
+        store, their names may have passed to new topics.
+        """
+        known = [name for name in names if name in at_arrival]
+        results = await gather_in_batches(self._mark_one, [at_arrival[name] for name in known])
         outcomes: dict[str, Outcome] = {name: _unknown(name) for name in names}
         return {**outcomes, **_outcomes(known, results)}
 

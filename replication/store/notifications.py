@@ -188,6 +188,7 @@ class ChangeNotificationListener:
         self._reload = reload
         self._reader = NotificationReader(store, clock, path, prefix, handle, reload)
         self._work: asyncio.Task[None] | None = None
+        self._reading = asyncio.Lock()
         self._again = False
         self._missed = False  # the session expired, so notifications may have been missed
         self._closed = False
@@ -221,6 +222,13 @@ class ChangeNotificationListener:
         while self._work is not None and not self._work.done():
             await asyncio.wait((self._work,))
 
+    async def catch_up(self) -> None:
+        """Handle the notifications that the store has now. Raises StoreError.
+
+        Unlike ``settled``, this ends even while new ones keep arriving.
+        """
+        await across_sessions(self._read)
+
     def _on_change(self, event: WatchEvent) -> None:
         self._begin()
 
@@ -242,10 +250,7 @@ class ChangeNotificationListener:
         while True:
             self._again = False
             try:
-                if self._missed:
-                    await self._start_again()
-                else:
-                    await self._reader.read(self._on_change)
+                await self._read()
             except StoreError as error:
                 # Keep retrying: a missed notification could leave a revoked permission in force.
                 logger.warning(
@@ -258,12 +263,19 @@ class ChangeNotificationListener:
             if not self._again:
                 return
 
+    async def _read(self) -> None:
+        async with self._reading:
+            if self._missed:
+                await self._start_again()
+            else:
+                await self._reader.read(self._on_change)
+
     async def _start_again(self) -> None:
         await self.start()
         self._missed = False  # before the reload, during which the session may expire again
         try:
             await self._reload()
-        except Exception:
+        except BaseException:  # including the timeout of a request that is catching up
             self._missed = True
             raise
 

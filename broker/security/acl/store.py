@@ -96,6 +96,14 @@ class AclStore:
         for changes in self._changes.values():
             await changes.settled()
 
+    async def catch_up(self) -> None:
+        """Bring ``table`` up to date, so that a write can select from it. Raises KafkaError."""
+        try:
+            async with store_timeout():
+                await asyncio.gather(*(changes.catch_up() for changes in self._changes.values()))
+        except StoreError as error:
+            raise store_failure(error) from error
+
     # -- changes ------------------------------------------------------------------------------
 
     async def add(self, pattern: ResourcePattern, entries: Collection[AclEntry]) -> None:
