@@ -180,15 +180,14 @@ def test_concurrent_reads_are_batched(
                 assert outcome == (b"%d" % number if number % 8 else b"", stats[number])
         assert await last == (b"later", await written)
         assert batch_sizes == [100, 100, 50, 1]
-        # After a disconnect before the response, the reads are retried and no longer batched.
+        # After a disconnect before the response, the reads are retried and still batched.
         zookeeper.pause()
         reads = [store.get("/ä8") for _ in range(300)]
         await asyncio.sleep(0)
         proxy.cut(ONLY)
         zookeeper.resume()
         assert await asyncio.gather(*reads) == [(b"", stats[8])] * 300
-        assert batch_sizes[4:7] == [100, 100, 100]
-        assert set(batch_sizes[7:]) == {1}
+        assert batch_sizes[4:] == [100] * 6
 
     in_store(store_settings(zookeeper, proxy.ports[ONLY]), scenario)
 
