@@ -251,7 +251,7 @@ def _read(
         if read.diverging_epoch is None:
             bound = partition.fetch_bound(replica_id, options.isolation_level)
             if update_follower:
-                broker.replicas.follower_fetched(
+                read.urgent = broker.replicas.follower_fetched(
                     partition, replica_id, offset, entry.log_start_offset
                 )
             if options.selector is not None:
@@ -360,7 +360,7 @@ def _apply_selector(read: PartitionRead, partition: Partition, options: FetchOpt
             read.preferred_replica = preferred
             read.urgent = True
     elif options.replica_id >= 0 and options.incremental:
-        read.urgent = partition.high_watermark > read.entry.sent_high_watermark
+        read.urgent |= partition.high_watermark > read.entry.sent_high_watermark
 
 
 def is_from_broker(broker: FetchServices, request: "Request", replica_id: int) -> bool:

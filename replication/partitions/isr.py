@@ -45,6 +45,7 @@ def isr_without_elr(listed: Iterable[int], eligible: Collection[int]) -> tuple[i
 
 UNKNOWN_OFFSET: Final = -1
 NEVER: Final = float("-inf")
+FETCHES_IN_FLIGHT_MAX: Final = 2  # from a follower to its leader
 
 
 class RemoteReplica:
@@ -57,6 +58,7 @@ class RemoteReplica:
         "last_caught_up",
         "log_end_offset",
         "log_start_offset",
+        "suspect_fetches",
     )
 
     def __init__(self, broker_id: int) -> None:
@@ -70,6 +72,11 @@ class RemoteReplica:
         """
         self.last_caught_up = NEVER
         """The last time at which the follower had all of the leader's records."""
+        self.suspect_fetches = 0
+        """The number of caught-up fetches that may still arrive from an earlier process.
+
+        The follower may have lost its records since, so they must not add it to the ISR.
+        """
         self._end_at_last_fetch = 0  # the leader's log end offset
         self._fetched_at = NEVER
 
@@ -81,6 +88,7 @@ class RemoteReplica:
         just become leader.
         """
         self.last_caught_up = now if in_sync else NEVER
+        self.suspect_fetches = 0  # the new epoch fences them
         self._end_at_last_fetch = leader_end
         self._fetched_at = now
         if forget:

@@ -37,6 +37,7 @@ from kavka.protocol.records.batch import (
 from kavka.protocol.topics import INTERNAL_TOPICS, NO_LEADER, TopicPartition
 from kavka.replication.partitions.failed_writes import FailedWrites, with_failure
 from kavka.replication.partitions.isr import (
+    FETCHES_IN_FLIGHT_MAX,
     NEVER,
     Isr,
     IsrChange,
@@ -726,11 +727,15 @@ class Partition:
         return learned
 
     def isr_replaced(self) -> None:
-        """Stop waiting for the followers that another writer has left out of the ISR."""
+        """Stop waiting for the followers that another writer has left out of the ISR.
+
+        That writer may be one of them, which has restarted after a loss; see ``late_isr_writes``.
+        """
         self._sort_remotes()
         for remote in self.remotes.values():
             if remote.broker_id not in self.isr.members:
                 remote.last_caught_up = NEVER
+                remote.suspect_fetches = FETCHES_IN_FLIGHT_MAX
 
     def _is_current_epoch(self, found: StoredState) -> bool:
         return (found.leader, found.leader_epoch) == (self.node_id, self.leader_epoch)

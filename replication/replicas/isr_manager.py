@@ -59,25 +59,30 @@ class IsrManager:
         for write in self._writes.values():
             write.cancel()
 
-    def check_follower(self, partition: Partition, broker_id: int) -> None:
+    def check_follower(self, partition: Partition, broker_id: int) -> bool:
         """Add a follower to the ISR if it has caught up, or remove it if it has lost records.
 
         The replica manager calls this after a fetch by a follower that is outside the ISR or that
-        fetched from below the high watermark.
+        fetched from below the high watermark. Return whether the follower has caught up, but must
+        confirm that with another fetch.
         """
         state = self._metadata.partition(partition.topic, partition.index)
         # An offline replica that still fetches is shutting down, or has the log of a deleted topic
         # with the same name. The high watermark must not wait for it to join.
         offline = state is not None and broker_id in state.offline_replicas
+        remote = partition.remotes[broker_id]
         if offline and broker_id not in partition.isr.maximal:
-            partition.remotes[broker_id].last_caught_up = NEVER
+            remote.last_caught_up = NEVER
         if partition.should_join_isr(broker_id):
-            if self._adopt_stored_state(partition):
-                return  # the follower may have lost its records since it sent this fetch
-            if self._metadata.is_alive(broker_id) and not offline:
-                self._write(partition, partition.expand_isr(broker_id))
-        else:
+            self._adopt_stored_state(partition)  # a write with an outdated version would fail
+        if not partition.should_join_isr(broker_id):
             self._remove_if_incomplete(partition, broker_id)
+        elif remote.suspect_fetches:
+            remote.suspect_fetches -= 1
+            return True
+        elif self._metadata.is_alive(broker_id) and not offline:
+            self._write(partition, partition.expand_isr(broker_id))
+        return False
 
     def _remove_if_incomplete(self, partition: Partition, broker_id: int) -> None:
         if partition.has_lost_records(broker_id):
@@ -127,15 +132,15 @@ class IsrManager:
             if partition.advance_high_watermark():
                 self._notify(partition)
 
-    def _adopt_stored_state(self, partition: Partition) -> bool:
-        """Take the leader's ISR from the metadata cache if that is newer; return whether it was.
+    def _adopt_stored_state(self, partition: Partition) -> None:
+        """Update the leader's ISR from the metadata cache, if the cached state is newer.
 
         The cache can be newer because a follower that restarts after losing data writes the state
         in the metadata store; see ``unclean_start`` and ``late_isr_writes``.
         """
         state = self._metadata.partition(partition.topic, partition.index)
         if state is None or state.zk_version <= partition.isr.partition_epoch:
-            return False
+            return
         found = StoredState(
             leader=state.leader,
             leader_epoch=state.leader_epoch,
@@ -143,9 +148,8 @@ class IsrManager:
             partition_epoch=state.zk_version,
             eligible=state.eligible,
         )
-        if is_adopted := partition.adopt(found):
+        if partition.adopt(found):
             self._notify(partition)
-        return is_adopted
 
     def _write(self, partition: Partition, change: IsrChange) -> None:
         log.info(

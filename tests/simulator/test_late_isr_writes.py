@@ -3,6 +3,7 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages import k01_fetch as k01
 from kavka.replication import znodes
 from kavka.replication.store.base import Delete
 from tests.simulator import node
@@ -78,6 +79,35 @@ def test_a_complete_replica_takes_over(loss, arrival):
         lagging.catch_up()
 
     leader.kill(power=False)
+    cluster.wait(lambda: state(cluster).leader in (2, 3))
+    assert state(cluster).leader == 3
+    cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
+
+
+def fetch_as_broker_2(cluster):
+    """Send the leader a fetch from its log end, as broker 2 did while it had all records."""
+    partition = k01.FetchPartition(
+        partition=0, current_leader_epoch=state(cluster).leader_epoch, fetch_offset=RECORDS
+    )
+    topic = k01.FetchTopic(topic=TP.topic, partitions=[partition])
+    # The call times out if the leader holds the fetch, which would delay a real follower's return.
+    request = k01.FetchRequest(replica_id=2, max_wait_ms=60_000, min_bytes=1, topics=[topic])
+    assert not cluster.call(1, request, k01.FetchResponse, 11).responses[0].partitions[0].error_code
+
+
+@pytest.mark.parametrize("delay", [0, 20], ids=["at once", "after the leader's periodic check"])
+@pytest.mark.parametrize("fetches", [1, 2], ids=["one fetch", "pipelined fetches"])
+def test_late_fetches_of_the_earlier_process_admit_no_replica(fetches, delay):
+    cluster = without_broker_2()
+    cluster.nodes[2].replace_disk()
+    cluster.network.cut(1, 2)
+    start(cluster, 2)
+    pass_time(cluster, delay)
+    for _ in range(fetches):
+        fetch_as_broker_2(cluster)
+    pass_time(cluster, 0.5)
+
+    cluster.nodes[1].kill(power=False)
     cluster.wait(lambda: state(cluster).leader in (2, 3))
     assert state(cluster).leader == 3
     cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
