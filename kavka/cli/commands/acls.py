@@ -390,7 +390,7 @@ async def _add(cluster: "ClusterClient", rules: _AclsByResource) -> int:
 async def _add_to_resource(
     cluster: "ClusterClient", resource: _Resource, entries: list[_Entry], existing: "set[Acl]"
 ) -> "dict[_Entry, KafkaError | None]":
-    """Create the ACLs that a resource lacks, and return the result of each."""
+    """Create a resource's ACLs, and return the result of each that is new or has failed."""
     from kavka.client.admin.acl_presets import wildcard_hint
     from kavka.client.admin.acls import Acl, create_acls
 
@@ -403,11 +403,11 @@ async def _add_to_resource(
     for acl, entry in requested.items():
         if acl in existing:
             click.echo(f"Acl (pattern={resource}, entry={entry}) already exists.")
-    new = {acl: entry for acl, entry in requested.items() if acl not in existing}
-    if not new:
-        return {}
-    click.echo(f"Adding ACLs for resource `{resource}`: \n {_lines(new.values())}")
-    return {new[acl]: error for acl, error in (await create_acls(cluster, new)).items()}
+    if new := [entry for acl, entry in requested.items() if acl not in existing]:
+        click.echo(f"Adding ACLs for resource `{resource}`: \n {_lines(new)}")
+    # All are sent, because a broker whose ZooKeeper server lags still lists deleted ACLs.
+    results = await create_acls(cluster, requested)
+    return {requested[acl]: error for acl, error in results.items() if error or acl not in existing}
 
 
 def _parts(entry: _Entry) -> tuple[str, str, str, str]:

@@ -262,11 +262,13 @@ def delete_user(name: str, target: _Target, mechanism_names: tuple[str, ...]) ->
         from kavka.client.admin import users as admin
 
         credentials = (await admin.describe_users(cluster, [name])).get(name, [])
-        found = {each.mechanism for each in credentials} & {each.sasl_name for each in mechanisms}
+        selected = {each.sasl_name for each in mechanisms}
+        found = selected & {each.mechanism for each in credentials}
         if not found:
             raise ConfigError("", f"User {name} does not exist")
         for each in sorted(found):  # Kafka takes one per request
             await admin.delete_user(cluster, name, mechanisms=[each])
+        await admin.delete_missed(cluster, name, selected - found)
 
     target.run(on_store, on_broker)
     click.echo(f"Deleted the credentials of user {name}")

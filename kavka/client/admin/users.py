@@ -5,7 +5,7 @@ The plaintext password is never sent. Brokers receive only a salted hash of the 
 
 import asyncio
 import secrets
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 import msgspec
@@ -40,14 +40,15 @@ class Credential(msgspec.Struct, frozen=True):
 
 
 async def describe_users(
-    cluster: ClusterClient, names: Iterable[str] | None = None
+    cluster: ClusterClient, names: Iterable[str] | None = None, *, at_controller: bool = False
 ) -> dict[str, list[Credential]]:
     """Return credentials by user, by default for all users. Unknown users are omitted."""
     requested = None if names is None else [UserName(name=name) for name in names]
+    send = cluster.send_to_controller if at_controller else cluster.send
 
     async def attempt() -> DescribeUserScramCredentialsResponse:
         request = DescribeUserScramCredentialsRequest(users=requested)
-        response = await cluster.send(request, DescribeUserScramCredentialsResponse)
+        response = await send(request, DescribeUserScramCredentialsResponse)
         raise_on_error(response.error_code, response.error_message)
         return response
 
@@ -156,12 +157,26 @@ async def delete_user(
     cluster: ClusterClient, name: str, *, mechanisms: Sequence[str] | None = None
 ) -> None:
     """Delete a user's credentials, by default for every mechanism. Raises KafkaError."""
-    if mechanisms is None:
-        mechanisms = await mechanisms_of(cluster, name)
+    chosen = await mechanisms_of(cluster, name) if mechanisms is None else mechanisms
     deletions = [
-        ScramCredentialDeletion(name=name, mechanism=MECHANISMS[each].code) for each in mechanisms
+        ScramCredentialDeletion(name=name, mechanism=MECHANISMS[each].code) for each in chosen
     ]
     await _alter(cluster, AlterUserScramCredentialsRequest(deletions=deletions))
+    if mechanisms is None:
+        await delete_missed(cluster, name, MECHANISMS.keys() - chosen)
+
+
+async def delete_missed(cluster: ClusterClient, name: str, mechanisms: Collection[str]) -> None:
+    """Delete a user's credentials for ``mechanisms``, which an earlier read has not shown.
+
+    That read may have come from a ZooKeeper server that lags. Call this after a write, for which
+    the controller has caught up. Raises KafkaError.
+    """
+    if not mechanisms:
+        return
+    for each in (await describe_users(cluster, [name], at_controller=True)).get(name, []):
+        if each.mechanism in mechanisms:
+            await delete_user(cluster, name, mechanisms=[each.mechanism])
 
 
 async def _alter(cluster: ClusterClient, request: AlterUserScramCredentialsRequest) -> None:
