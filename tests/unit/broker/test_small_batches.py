@@ -165,12 +165,16 @@ def broker_of(partition: Partition):
         partition.require_online()
         return partition
 
+    def follower_fetched(_: Partition, *progress: int) -> bool:
+        partition.follower_fetched(*progress)
+        return False  # no follower is about to join the ISR
+
     replicas = SimpleNamespace(
         partition=find,
         partitions_of=lambda topic: {0: partition} if topic == "orders" else {},
         leader_throttle=None,
         node_id=1,
-        follower_fetched=lambda _, *progress: partition.follower_fetched(*progress),
+        follower_fetched=follower_fetched,
     )
     names = {TOPIC_ID: "orders", b"n" * 16: "orders"}  # the second: the topic was recreated
     return SimpleNamespace(
