@@ -14,7 +14,6 @@ longer change the ISR, so a cluster that may include Kafka brokers does without 
 """
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from typing import Final
 
 from kavka.protocol.topics import NO_LEADER, TopicPartition
@@ -40,7 +39,7 @@ async def fence_isr_writes(
         found = await map_in_batches(lambda tp: _rewrite_of(store, broker_id, tp), partitions)
         rewrites = {tp: each for tp, each in zip(partitions, found, strict=True) if each}
         if rewrites:
-            await _write(store, rewrites, topic_ids)
+            await _write(store, broker_id, rewrites, topic_ids)
         return [*rewrites]
 
     tps = [*topic_ids]
@@ -65,14 +64,22 @@ async def _rewrite_of(store: MetadataStore, broker_id: int, tp: TopicPartition) 
 
 async def _write(
     store: MetadataStore,
+    broker_id: int,
     rewrites: Mapping[TopicPartition, SetData],
     topic_ids: Mapping[TopicPartition, bytes],
 ) -> None:
     """Apply the writes in one transaction, or else one by one."""
 
     async def write_one(tp: TopicPartition) -> None:
-        with suppress(BadVersion, NoNode):  # another writer has outdated the earlier writes too
-            await deleted_topics.write_to_topic(store, tp.topic, topic_ids[tp], [rewrites[tp]])
+        # The leader's own write is no substitute, because it makes no fetch suspect.
+        while rewrite := await _rewrite_of(store, broker_id, tp):
+            try:
+                await deleted_topics.write_to_topic(store, tp.topic, topic_ids[tp], [rewrite])
+            except BadVersion:
+                continue
+            except NoNode:  # the topic has been deleted
+                pass
+            return
 
     ids = dict.fromkeys(topic_ids[tp] for tp in rewrites)
     checks = [check for topic_id in ids for check in deleted_topics.require_unlisted(topic_id)]

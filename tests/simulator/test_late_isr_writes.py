@@ -84,14 +84,14 @@ def test_a_complete_replica_takes_over(loss, arrival):
     cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
 
 
-def fetch_as_broker_2(cluster):
+def fetch_as_broker_2(cluster, offset=RECORDS, max_wait_ms=60_000):
     """Send the leader a fetch from its log end, as broker 2 did while it had all records."""
     partition = k01.FetchPartition(
-        partition=0, current_leader_epoch=state(cluster).leader_epoch, fetch_offset=RECORDS
+        partition=0, current_leader_epoch=state(cluster).leader_epoch, fetch_offset=offset
     )
     topic = k01.FetchTopic(topic=TP.topic, partitions=[partition])
     # The call times out if the leader holds the fetch, which would delay a real follower's return.
-    request = k01.FetchRequest(replica_id=2, max_wait_ms=60_000, min_bytes=1, topics=[topic])
+    request = k01.FetchRequest(replica_id=2, max_wait_ms=max_wait_ms, min_bytes=1, topics=[topic])
     assert not cluster.call(1, request, k01.FetchResponse, 11).responses[0].partitions[0].error_code
 
 
@@ -111,6 +111,28 @@ def test_late_fetches_of_the_earlier_process_admit_no_replica(fetches, delay):
     cluster.wait(lambda: state(cluster).leader in (2, 3))
     assert state(cluster).leader == 3
     cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
+
+
+def test_a_late_fetch_admits_no_replica_if_the_leader_has_written_first():
+    cluster = without_broker_2()
+    leader, follower = cluster.nodes[1], cluster.nodes[2]
+    lagging = leader.process.store
+    on_state_write(lagging, lagging.stall)
+    cluster.nodes[3].process.broker.replicas._fetchers.unfollow(TP)  # the leader drops broker 3
+    cluster.outside.start(cluster.send(b"unacknowledged", acks=1))
+    cluster.wait(lambda: lagging.waiting, 60)
+
+    follower.replace_disk()
+    cluster.network.cut(1, 2)
+    follower.start()
+    cluster.wait(lambda: follower.process and follower.process.store)
+    on_state_write(follower.process.store, lagging.catch_up)
+    cluster.wait(lambda: follower.is_ready)
+    assert not lagging.waiting
+    pass_time(cluster, 0.5)
+    fetch_as_broker_2(cluster, RECORDS + 1, max_wait_ms=0)
+    pass_time(cluster, 0.5)
+    assert 2 not in cluster.isr()
 
 
 def test_the_leader_admits_the_replica_once_it_has_caught_up():
