@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from kavka.broker.embed import EmbeddedBroker
 from kavka.client.admin import users
 from kavka.client.connection import ClusterClient
 from kavka.protocol import keys
@@ -76,3 +77,16 @@ def test_a_deleted_user_keeps_no_credential_that_the_read_has_missed(
     else:
         run_admin(broker, lambda cluster: users.delete_user(cluster, topic))
     assert run_admin(broker, lambda cluster: users.describe_users(cluster, [topic])) == {}
+
+
+def test_adding_an_existing_acl_needs_no_permission_to_create_it() -> None:
+    settings = {
+        "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+        "allow.everyone.if.no.acl.found": "true",
+    }
+    add = "acls add --allow-principal User:ANONYMOUS --cluster --operation"
+    with EmbeddedBroker(settings) as own:
+        kavka(own, f"{add} Describe").check_returncode()  # from now on, nothing else is allowed
+        assert kavka(own, f"{add} Alter").returncode != 0
+        repeated = kavka(own, f"{add} Describe")
+    assert (repeated.returncode, "already exists" in repeated.stdout) == (0, True)

@@ -393,6 +393,7 @@ async def _add_to_resource(
     """Create a resource's ACLs, and return the result of each that is new or has failed."""
     from kavka.client.admin.acl_presets import wildcard_hint
     from kavka.client.admin.acls import Acl, create_acls
+    from kavka.protocol.errors import ErrorCode
 
     requested = {
         Acl(resource.kind, resource.name, *_parts(entry), resource.pattern): entry
@@ -407,7 +408,13 @@ async def _add_to_resource(
         click.echo(f"Adding ACLs for resource `{resource}`: \n {_lines(new)}")
     # All are sent, because a broker whose ZooKeeper server lags still lists deleted ACLs.
     results = await create_acls(cluster, requested)
-    return {requested[acl]: error for acl, error in results.items() if error or acl not in existing}
+
+    def is_reported(acl: "Acl", error: "KafkaError | None") -> bool:
+        # Finding that an ACL exists needs no permission to create it.
+        has_failed = error is not None and error.code is not ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        return has_failed or acl not in existing
+
+    return {requested[acl]: error for acl, error in results.items() if is_reported(acl, error)}
 
 
 def _parts(entry: _Entry) -> tuple[str, str, str, str]:
