@@ -167,6 +167,9 @@ class ProcessSupervisor:
                     log=errors,
                 )
             ) from None
+        except OSError as error:  # of the check, which syncs ZooKeeper's snapshots
+            message = tr("%(name)s failed to start: %(reason)s", name=program.name, reason=error)
+            raise StartFailed(message) from error
         finally:
             end.cancel()
 

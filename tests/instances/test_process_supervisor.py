@@ -1,9 +1,12 @@
 """Supervision of an instance's processes."""
 
 import asyncio
+import errno
 from pathlib import Path
 
-from kavka.management.instances.process_supervisor import ProcessSupervisor, Program
+import pytest
+
+from kavka.management.instances.process_supervisor import ProcessSupervisor, Program, StartFailed
 
 
 def test_a_program_waits_for_its_dependency(tmp_path: Path) -> None:
@@ -26,3 +29,24 @@ def test_a_program_waits_for_its_dependency(tmp_path: Path) -> None:
 
     asyncio.run(supervise())
     assert looks == [*["zookeeper"] * 4, "broker"]
+
+
+def test_a_start_whose_check_meets_a_disk_error_is_reported_and_repeated(tmp_path: Path) -> None:
+    errors = [OSError(errno.EIO, "Input/output error")]
+
+    def is_ready(pid: int, output: Path) -> bool:
+        if errors:
+            raise errors.pop()
+        return True
+
+    async def supervise() -> None:
+        well = asyncio.Event()
+        supervisor = ProcessSupervisor(tmp_path, lambda: supervisor.failures or well.set())
+        try:
+            with pytest.raises(StartFailed, match="Input/output error"):
+                await supervisor.start_again(Program("zookeeper", ["sleep", "600"], {}, is_ready))
+            await well.wait()
+        finally:
+            await supervisor.stop(["zookeeper"])
+
+    asyncio.run(supervise())
