@@ -14,13 +14,14 @@ longer change the ISR, so a cluster that may include Kafka brokers does without 
 """
 
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import Final
 
 from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import deleted_topics, znodes
 from kavka.replication.replicas.isr_writer import notify_controller
-from kavka.replication.store.base import BadVersion, MetadataStore, MultiFailed, NoNode, SetData
-from kavka.replication.znodes import BadNode
+from kavka.replication.store.base import MetadataStore, MultiFailed, NoNode, SetData
+from kavka.replication.znodes import BadNode, StateNode
 from kavka.runtime.time_slicing import map_in_batches
 
 _PER_TRANSACTION: Final = 50  # fits into the lowest allowed zookeeper.max.request.bytes
@@ -29,24 +30,30 @@ _TRANSACTIONS_AT_ONCE: Final = 10
 
 async def fence_isr_writes(
     store: MetadataStore, broker_id: int, topic_ids: Mapping[TopicPartition, bytes]
-) -> None:
+) -> set[TopicPartition]:
     """Fail all earlier writes that would add this broker to the ISRs of these partitions.
 
-    Call this before ``leave_isrs``, which undoes those that have arrived. Raises StoreError.
+    Return the partitions that were not written, because the broker was in their ISR or their
+    transaction met a conflict. Pass them to ``leave_isrs``, which fences them one by one. A
+    leader's own write is no substitute, as it makes no fetch suspect. Raises StoreError.
     """
 
     async def fence(partitions: Sequence[TopicPartition]) -> list[TopicPartition]:
         found = await map_in_batches(lambda tp: _rewrite_of(store, broker_id, tp), partitions)
         rewrites = {tp: each for tp, each in zip(partitions, found, strict=True) if each}
-        if rewrites:
-            await _write(store, broker_id, rewrites, topic_ids)
-        return [*rewrites]
+        return await _write(store, rewrites, topic_ids) if rewrites else []
 
     tps = [*topic_ids]
     parts = [tps[at : at + _PER_TRANSACTION] for at in range(0, len(tps), _PER_TRANSACTION)]
-    fenced = await map_in_batches(fence, parts, _TRANSACTIONS_AT_ONCE)
+    fenced = [*chain(*await map_in_batches(fence, parts, _TRANSACTIONS_AT_ONCE))]
     # The leaders learn the new versions from the controller, which spares them a failed write.
-    await notify_controller(store, [tp for part in fenced for tp in part])
+    await notify_controller(store, fenced)
+    return topic_ids.keys() - fenced
+
+
+def needs_fence(state: StateNode, broker_id: int) -> bool:
+    """Return whether a leader can add the broker to the partition's ISR."""
+    return state.leader != NO_LEADER and broker_id not in state.isr
 
 
 async def _rewrite_of(store: MetadataStore, broker_id: int, tp: TopicPartition) -> SetData | None:
@@ -57,33 +64,19 @@ async def _rewrite_of(store: MetadataStore, broker_id: int, tp: TopicPartition) 
         state = znodes.decode_state(path, data)
     except (NoNode, BadNode):
         return None
-    if state.leader == NO_LEADER or broker_id in state.isr:
-        return None
-    return SetData(path, data, stat.version)
+    return SetData(path, data, stat.version) if needs_fence(state, broker_id) else None
 
 
 async def _write(
     store: MetadataStore,
-    broker_id: int,
     rewrites: Mapping[TopicPartition, SetData],
     topic_ids: Mapping[TopicPartition, bytes],
-) -> None:
-    """Apply the writes in one transaction, or else one by one."""
-
-    async def write_one(tp: TopicPartition) -> None:
-        # The leader's own write is no substitute, because it makes no fetch suspect.
-        while rewrite := await _rewrite_of(store, broker_id, tp):
-            try:
-                await deleted_topics.write_to_topic(store, tp.topic, topic_ids[tp], [rewrite])
-            except BadVersion:
-                continue
-            except NoNode:  # the topic has been deleted
-                pass
-            return
-
+) -> list[TopicPartition]:
+    """Apply the writes in one transaction, and return their partitions, or none if it fails."""
     ids = dict.fromkeys(topic_ids[tp] for tp in rewrites)
     checks = [check for topic_id in ids for check in deleted_topics.require_unlisted(topic_id)]
     try:
         await store.multi([*checks, *rewrites.values()])
     except MultiFailed:
-        await map_in_batches(write_one, [*rewrites])
+        return []
+    return [*rewrites]

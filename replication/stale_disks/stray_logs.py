@@ -11,6 +11,7 @@ from contextlib import suppress
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.schema import ZERO_UUID
+from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.stale_disks.copied_logs import adopt_at_startup
 from kavka.replication.stale_disks.late_isr_writes import fence_isr_writes
@@ -48,13 +49,13 @@ async def reconcile_logs(
     ):
         await _set_aside_strays(store, broker_id, logs, topics)
     await adopt_at_startup(store, broker_id, logs, topics)
+    unfenced: set[TopicPartition] = set()
     if not config.has_fixed_protocol:
         replicas = replicas_of(topics, broker_id)
         lost = {tp: id_ for tp, id_ in replicas if directories.loss(tp) is not DataLoss.NONE}
-        await fence_isr_writes(store, broker_id, lost)
-    await leave_isrs(
-        store, broker_id, directories.loss, topics, has_elr=not config.has_fixed_protocol
-    )
+        unfenced = await fence_isr_writes(store, broker_id, lost)
+    has_elr = not config.has_fixed_protocol
+    await leave_isrs(store, broker_id, directories.loss, topics, has_elr=has_elr, unfenced=unfenced)
     return topics
 
 

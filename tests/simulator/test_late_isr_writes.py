@@ -113,23 +113,31 @@ def test_late_fetches_of_the_earlier_process_admit_no_replica(fetches, delay):
     cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
 
 
-def test_a_late_fetch_admits_no_replica_if_the_leader_has_written_first():
+@pytest.mark.parametrize("dropped", [2, 3], ids=["the wiped follower", "another follower"])
+def test_a_late_fetch_admits_no_replica_if_the_leader_has_just_dropped(dropped):
     cluster = without_broker_2()
-    leader, follower = cluster.nodes[1], cluster.nodes[2]
+    leader, follower, controller = cluster.nodes.values()
+    if dropped == 2:
+        start(cluster, 2)
+        cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+        pass_time(cluster, 15)  # the controller has passed that on
     lagging = leader.process.store
     on_state_write(lagging, lagging.stall)
-    cluster.nodes[3].process.broker.replicas._fetchers.unfollow(TP)  # the leader drops broker 3
+    cluster.nodes[dropped].process.broker.replicas._fetchers.unfollow(TP)
     cluster.outside.start(cluster.send(b"unacknowledged", acks=1))
     cluster.wait(lambda: lagging.waiting, 60)
 
+    controller.process.store.stall()  # or it would drop the wiped follower itself
+    if follower.is_up:
+        follower.kill(power=False)
     follower.replace_disk()
     cluster.network.cut(1, 2)
     follower.start()
     cluster.wait(lambda: follower.process and follower.process.store)
     on_state_write(follower.process.store, lagging.catch_up)
-    cluster.wait(lambda: follower.is_ready)
-    assert not lagging.waiting
+    cluster.wait(lambda: not lagging.waiting, 120)
     pass_time(cluster, 0.5)
+    assert dropped not in cluster.isr()
     fetch_as_broker_2(cluster, RECORDS + 1, max_wait_ms=0)
     pass_time(cluster, 0.5)
     assert 2 not in cluster.isr()
