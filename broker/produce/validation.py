@@ -15,27 +15,25 @@ were left to a thread.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
-from functools import cache, partial
+from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.produce.write import ProduceServices, Write
 from kavka.broker.requests.conversions import share_trips
 from kavka.config.limits import RECORDS_PARSED_PER_TIME_SLICE_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.append_rules import ANY_COUNT, AppendRules
-from kavka.protocol.records.budget import RECORD_COST, UNLIMITED, Budget
-from kavka.protocol.records.compression import TooLargeToParse
+from kavka.protocol.records.append_rules import ANY_COUNT, DISTRUSTED, AppendRules
+from kavka.protocol.records.batch import SYNC_MASK
+from kavka.protocol.records.budget import RECORD_COST, Budget, OverBudget
 from kavka.protocol.records.record_checks import RecordsRejected
-from kavka.protocol.records.validate import ValidatedAppend, validate, validate_slow_path
+from kavka.protocol.records.validate import ValidatedAppend, validate
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
 
 log = get_logger("kavka.produce")
-
-DISTRUSTED: Final = -1
 
 _MALFORMED: Final = (ErrorCode.INVALID_RECORD, ErrorCode.CORRUPT_MESSAGE)
 
@@ -50,8 +48,14 @@ def validate_inline(
     """Validate as many writes as the event loop can afford now, and return the others.
 
     The outcome is stored in each write: ``batches`` if the records are valid, or else ``error``.
-    If a thread must go on, the first returned write has ``needs_conversion`` set.
+    If a thread must go on, the first returned write has ``needs_thread`` set.
     """
+    return broker.conversions.with_budget(_validate_within, connection, writes, now_ms, version)
+
+
+def _validate_within(
+    connection: "Connection", writes: list[Write], now_ms: int, version: int, budget: Budget
+) -> list[Write]:
     work = 0  # in records
     for done, write in enumerate(writes):
         if work >= RECORDS_PARSED_PER_TIME_SLICE_MAX:
@@ -64,15 +68,10 @@ def validate_inline(
         # A record with many headers costs as much as several without.
         work_by_size = len(records) // RECORD_COST
         try:
-            validated = validate_slow_path(records, rules, now_ms, version, trusted)
-            if validated.needs_conversion:
-                converted = broker.conversions.try_inline(
-                    _convert, records, rules, now_ms, version, trusted
-                )
-                if converted is None:
-                    write.needs_conversion = True
-                    return writes[done:]
-                validated = converted
+            validated = validate(records, rules, now_ms, version, trusted, budget)
+        except OverBudget:
+            write.needs_thread = True
+            return writes[done:]
         except KafkaError as error:
             _store(connection, write, error)
             work += work_by_size
@@ -97,7 +96,7 @@ async def validate_rest(
     """
     rest = [write for write in writes if write.error is None and write.batches is None]
     while rest:
-        if rest[0].needs_conversion:
+        if rest[0].needs_thread:
             await _validate_in_thread(broker, connection, rest, now_ms, version)
             return
         if rest := validate_inline(broker, connection, rest, now_ms, version):
@@ -115,11 +114,8 @@ async def _validate_in_thread(
 
     def validate_next(write: Write, rules: AppendRules) -> ValidatedAppend | KafkaError:
         nonlocal trusted
-        arguments = (write.records, rules, now_ms, version, trusted)
         try:
-            validated = None if write.needs_conversion else validate_slow_path(*arguments)
-            if validated is None or validated.needs_conversion:
-                validated = _convert(*arguments, UNLIMITED)
+            validated = validate(write.records, rules, now_ms, version, trusted)
         except KafkaError as error:
             trusted = _trust_after(trusted, error)
             return _without_frames(error)
@@ -138,27 +134,6 @@ def _without_frames(error: KafkaError) -> KafkaError:
     return error.with_traceback(None)
 
 
-@cache
-def _converter() -> Callable[[memoryview, AppendRules, int, int, Budget], ValidatedAppend]:
-    from kavka.protocol.records.convert import convert_append  # keeps start-up fast
-
-    return convert_append
-
-
-def _convert(
-    records: memoryview, rules: AppendRules, now_ms: int, version: int, trusted: int, budget: Budget
-) -> ValidatedAppend:
-    try:
-        return _converter()(records, rules, now_ms, version, budget)
-    except TooLargeToParse:
-        # A batch that would be accepted later must not fail for being a connection's first.
-        if trusted != DISTRUSTED:
-            by_header = validate(records, rules, now_ms, version)
-            if not by_header.needs_conversion:
-                return by_header
-        raise
-
-
 def _trust_after(trusted: int, outcome: ValidatedAppend | KafkaError) -> int:
     """Return a connection's ``trusted_records`` after a write with this outcome."""
     if not isinstance(outcome, ValidatedAppend):
@@ -172,12 +147,22 @@ def _trust_after(trusted: int, outcome: ValidatedAppend | KafkaError) -> int:
     return ANY_COUNT if several else 1
 
 
+def _suits_append_fast_path(write: Write, validated: ValidatedAppend) -> bool:
+    """Return whether a write is one batch, valid where it was received, without the sync flag."""
+    if not validated.batches:
+        return False
+    header, batch = validated.batches[0]
+    return batch is write.records and not header.attributes & SYNC_MASK
+
+
 def _store(connection: "Connection", write: Write, outcome: ValidatedAppend | KafkaError) -> None:
     """Accept or reject a write, and update the trust in its connection."""
-    if isinstance(outcome, ValidatedAppend):
-        write.validated = outcome.batches
-    else:
+    if not isinstance(outcome, ValidatedAppend):
         write.reject_records(outcome)
+    elif _suits_append_fast_path(write, outcome):
+        write.header, _ = outcome.batches[0]
+    else:
+        write.validated = outcome.batches
     before = connection.trusted_records
     connection.trusted_records = _trust_after(before, outcome)
     if connection.trusted_records == DISTRUSTED and before != DISTRUSTED:

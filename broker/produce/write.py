@@ -60,7 +60,7 @@ class Write:
         "index",
         "info",
         "log_start_offset",
-        "needs_conversion",
+        "needs_thread",
         "partition",
         "records",
         "topic",
@@ -75,9 +75,9 @@ class Write:
         self.topic = topic
         self.index = index
         self.records = records  # as received
-        self.header: HeaderFields | None = None  # if it alone was validated, or alone is kept
+        self.header: HeaderFields | None = None  # if ``records`` is one valid batch, or is released
         self.validated: Batches | None = None  # the result of any other validation
-        self.needs_conversion = False  # the headers are valid; a thread must do the rest
+        self.needs_thread = False  # its validation exceeded the event loop's budget
         self.info: AppendFields | None = None  # set by the append
         self.error: KafkaError | None = None  # may also be set after the append
         self.log_start_offset = -1  # reported with an error that precedes the append

@@ -34,21 +34,31 @@ class Conversions:
     def __init__(self) -> None:
         self._slots = asyncio.Semaphore(CONCURRENT_CONVERSIONS_MAX)
         self._in_threads = 0
-        self._budget: Budget | None = None  # None until this iteration needs it
+        self._budget: Budget | None = None  # None until this iteration spends some of it
 
     def try_inline(
         self, convert: Callable[[*Arguments, Budget], T], *arguments: *Arguments
     ) -> T | None:
         """Call ``convert`` with the arguments and the budget. Return None if it needs a thread."""
-        if self._in_threads:
-            return None  # each call of a codec would hand the GIL to the thread, and wait for it
-        if self._budget is None:
-            self._budget = Budget(INLINE_BYTES_MAX)
-            asyncio.get_running_loop().call_soon(self._end_iteration)
         try:
-            return convert(*arguments, self._budget)
+            return self.with_budget(convert, *arguments)
         except OverBudget:
             return None
+
+    def with_budget(self, work: Callable[[*Arguments, Budget], T], *arguments: *Arguments) -> T:
+        """Call ``work`` with the arguments and what is left of this iteration's budget."""
+        if self._in_threads:
+            # Each call of a codec would hand the GIL to the thread, and wait for it.
+            return work(*arguments, Budget(0))
+        if self._budget is not None:
+            return work(*arguments, self._budget)
+        budget = Budget(INLINE_BYTES_MAX)
+        try:
+            return work(*arguments, budget)
+        finally:
+            if budget.left < INLINE_BYTES_MAX:  # work that is free does not cost a callback
+                self._budget = budget
+                asyncio.get_running_loop().call_soon(self._end_iteration)
 
     def _end_iteration(self) -> None:
         self._budget = None

@@ -36,6 +36,8 @@ ANY_COUNT: Final = 2**31 - 1
 
 A batch with at most ``trusted_records`` records may be accepted without parsing them.
 """
+DISTRUSTED: Final = -1
+"""The value of ``trusted_records`` with which no batch is ever accepted without parsing it."""
 
 _CHECKSUMMED: Final = slice(CRC_START, None)
 _NOT_FROM_PRODUCERS: Final = DELETE_HORIZON_MASK | TIMESTAMP_TYPE_MASK
@@ -147,7 +149,7 @@ class AppendRules:
         """Try to accept a produced batch by checking only its header and checksum.
 
         Return the header if the batch can be appended unchanged. Otherwise return None; the batch
-        may still be valid, and the caller must pass it to ``validate_slow_path``. The result is
+        may still be valid, and the caller must pass it to ``validate``. The result is
         always None if the batch has more than ``trusted_records`` records.
         """
         size = len(data)

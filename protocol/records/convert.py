@@ -4,14 +4,13 @@ These functions are stateless and slow, so callers run them off the event loop, 
 :class:`Budget`. If they raise OverBudget, their input is unchanged.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 
 from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as v2
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
-    HEADER_SIZE,
     LOG_APPEND_TIME,
     TIMESTAMP_TYPE_MASK,
     TRANSACTIONAL_MASK,
@@ -19,14 +18,8 @@ from kavka.protocol.records.batch import (
     iter_batches,
     read_header,
 )
-from kavka.protocol.records.budget import (
-    BATCH_COST,
-    REBUILT_BYTE_COST,
-    RECORD_COST,
-    UNLIMITED,
-    Budget,
-)
-from kavka.protocol.records.compression import ZSTD, compress, decompress
+from kavka.protocol.records.budget import REBUILT_BYTE_COST, Budget
+from kavka.protocol.records.compression import ZSTD, compress
 from kavka.protocol.records.crc import Buffer
 from kavka.protocol.records.legacy import (
     as_record,
@@ -36,12 +29,10 @@ from kavka.protocol.records.legacy import (
     read_records,
 )
 from kavka.protocol.records.record import MIN_RECORD_SIZE, Record
-from kavka.protocol.records.record_checks import RecordChecks, RecordFacts, check_records, invalid
-from kavka.protocol.records.validate import (
-    ValidatedAppend,
-    error_code_for_version,
-    finalize_timestamp,
-    reported_time,
+from kavka.protocol.records.record_checks import (
+    RecordChecks,
+    RecordFacts,
+    invalid,
     too_large,
     too_many_records,
 )
@@ -116,72 +107,18 @@ def _one_batch(
     )
 
 
-def convert_append(
-    data: memoryview,
-    rules: AppendRules,
-    now_ms: int,
-    produce_version: int,
-    budget: Budget = UNLIMITED,
-) -> ValidatedAppend:
-    """Validate and convert produced records that need more than a short scan.
-
-    Call this when ``validate.validate`` returns a result with ``needs_conversion`` set. This
-    function validates every record, rebuilds the batches that cannot be stored as they were sent,
-    and checks the size of the rebuilt batches. It takes the same arguments and raises the same
-    errors as ``validate``.
-    """
-    budget.spend(BATCH_COST + len(data))
-    try:
-        entries = list(iter_batches(data))
-        if all(magic >= 2 for _, _, magic in entries):
-            return _convert_batches(
-                [data[p : p + size] for p, size, _ in entries], rules, now_ms, budget
-            )
-        batch = _convert_message_sets(data, entries, rules, now_ms, budget)
-    except KafkaError as error:
-        error.code = error_code_for_version(produce_version, error.code)
-        raise
-    return ValidatedAppend([batch], reported_time(rules, now_ms))
-
-
-def _convert_batches(
-    views: Sequence[memoryview], rules: AppendRules, now_ms: int, budget: Budget
-) -> ValidatedAppend:
-    """Validate the records of ``views``, and rebuild the batches that cannot be stored as sent.
-
-    Each view is one batch whose header has already been validated. The decompression limit applies
-    to all batches together.
-    """
-    if len(views) > 1:
-        budget.require_unlimited()  # each is changed in place, so the work cannot be repeated
-    if sum(read_header(view).records_count for view in views) > CONVERTED_RECORDS_MAX:
-        raise too_many_records()
-    remaining = rules.decompressed_limit
-    result = ValidatedAppend([], reported_time(rules, now_ms))
-    for view in views:
-        header = read_header(view)
-        budget.spend(header.records_count * RECORD_COST)
-        codec, body = header.codec, view[HEADER_SIZE:]
-        payload = decompress(codec, body, remaining, 2, budget) if codec else bytes(body)
-        remaining = max(remaining - len(payload), 0)
-        facts = check_records(payload, header, rules, now_ms, budget)
-        result.note_parsed(header, facts)
-        result.batches.append(_convert_batch(view, payload, facts, rules, now_ms, budget))
-    return result
-
-
-def _convert_batch(
-    data: memoryview,
+def rebuild_batch(
+    header: BatchHeader,
     payload: bytes,
     facts: RecordFacts,
+    codec: int,
     rules: AppendRules,
-    now_ms: int,
     budget: Budget,
 ) -> tuple[BatchHeader, memoryview]:
-    header = read_header(data)
-    codec = header.codec if rules.codec is None else rules.codec
-    if facts.sequential and codec == header.codec:
-        return finalize_timestamp(data, header, facts.max_timestamp, rules, now_ms)
+    """Build a batch with ``codec`` and offsets 0, 1, 2… from a produced batch's checked records.
+
+    Raises KafkaError MESSAGE_TOO_LARGE if the new batch exceeds the topic's limit.
+    """
     if facts.sequential:
         rebuilt = _assemble(compress(codec, payload, rules.level, 2, budget), header, codec)
     else:
@@ -197,14 +134,13 @@ def _convert_batch(
             base_sequence=header.base_sequence,
             transactional=header.is_transactional,
         )
-    data = _writable(rebuilt, rules)
-    return finalize_timestamp(data, read_header(data), facts.max_timestamp, rules, now_ms)
+    return _writable(rebuilt, rules)
 
 
-def _writable(rebuilt: bytes, rules: AppendRules) -> memoryview:
+def _writable(rebuilt: bytes, rules: AppendRules) -> tuple[BatchHeader, memoryview]:
     if len(rebuilt) > rules.max_message_bytes:
         raise too_large(len(rebuilt), rules)
-    return memoryview(bytearray(rebuilt))
+    return read_header(rebuilt), memoryview(bytearray(rebuilt))
 
 
 def _checked(records: Iterable[Record], checks: RecordChecks) -> Iterator[Record]:
@@ -214,14 +150,17 @@ def _checked(records: Iterable[Record], checks: RecordChecks) -> Iterator[Record
     checks.finish()
 
 
-def _convert_message_sets(
+def up_convert(
     data: memoryview,
     entries: list[tuple[int, int, int]],
     rules: AppendRules,
     now_ms: int,
     budget: Budget,
 ) -> tuple[BatchHeader, memoryview]:
-    """Up-convert legacy message sets, and any record batches among them, into one batch."""
+    """Validate legacy message sets, and convert them and any batches among them into one batch.
+
+    ``entries`` holds the position, size and magic of each message or batch in ``data``.
+    """
     budget.spend(len(data) * REBUILT_BYTE_COST)
     for pos, size, magic in entries:
         if size > rules.max_message_bytes:
@@ -244,8 +183,7 @@ def _convert_message_sets(
         now_ms,
         rules.level,
     )
-    view = _writable(rebuilt, rules)
-    return read_header(view), view
+    return _writable(rebuilt, rules)
 
 
 def down_convert(buf: Buffer, magic: int, fetch_offset: int, limit: int) -> bytes:

@@ -6,10 +6,12 @@ The records are scanned without creating objects. Most batches skip this step; s
 
 from typing import Final, NamedTuple
 
+from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import UNBOUNDED, AppendRules
 from kavka.protocol.records.batch import CREATE_TIME, NO_TIMESTAMP, BatchHeader
 from kavka.protocol.records.budget import HEADER_COST, UNLIMITED, Budget
+from kavka.protocol.records.compression import TooLargeToParse
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN, long_varint, wrap_int64
 
 MAX_RECORD_ERRORS: Final = 100  # maximum record errors reported per batch
@@ -32,6 +34,21 @@ class RecordsRejected(KafkaError):
 
 def invalid(message: str) -> KafkaError:
     return KafkaError(ErrorCode.INVALID_RECORD, message)
+
+
+def too_large(size: int, rules: AppendRules) -> KafkaError:
+    return KafkaError(
+        ErrorCode.MESSAGE_TOO_LARGE,
+        f"the record batch size of {size} bytes exceeds the maximum configured value of "
+        f"{rules.max_message_bytes} (max.message.bytes)",
+    )
+
+
+def too_many_records() -> KafkaError:
+    return TooLargeToParse(
+        ErrorCode.MESSAGE_TOO_LARGE,
+        f"too many records for one partition: the broker parses at most {CONVERTED_RECORDS_MAX}",
+    )
 
 
 class RecordFacts(NamedTuple):

@@ -13,12 +13,13 @@ and ``LogValidator``), but Kavka avoids reading the records where it can. In the
   header's max timestamp is too far in the future;
 * the topic's ``compression.type`` differs from the batch's codec.
 
-Small uncompressed batches are parsed inline. Batches that are larger or need decompression,
-recompression or up-conversion from formats 0 and 1 are only marked with :attr:`needs_conversion`.
-:func:`kavka.protocol.records.convert.convert_append` then processes them.
+One pass checks the header, parses the records and, if they cannot be stored as they were sent, has
+:mod:`kavka.protocol.records.convert` rebuild them. All of this is charged to the caller's budget,
+except the header's checks and the *short scan* of a small uncompressed batch.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from itertools import islice
 from typing import Final
 
@@ -26,6 +27,7 @@ from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import (
     ANY_COUNT,
+    DISTRUSTED,
     FIRST_ZSTD_VERSION,
     AppendRules,
     has_unusual_compression,
@@ -42,52 +44,38 @@ from kavka.protocol.records.batch import (
     TIMESTAMP_TYPE_MASK,
     BatchHeader,
     iter_batches,
-    named_header,
     read_header,
     set_log_append_time,
     set_max_timestamp,
 )
-from kavka.protocol.records.compression import ZSTD, TooLargeToParse
+from kavka.protocol.records.budget import BATCH_COST, RECORD_COST, UNLIMITED, Budget, OverBudget
+from kavka.protocol.records.compression import ZSTD, TooLargeToParse, decompress
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.records.record import MIN_RECORD_SIZE
-from kavka.protocol.records.record_checks import RecordFacts, check_records, invalid
+from kavka.protocol.records.record_checks import check_records, invalid, too_large, too_many_records
 
-INLINE_WALK_BYTES: Final = 32 * 1024
-INLINE_WALK_RECORDS: Final = 200  # about 0.2 ms of parsing; more is left to convert_append
+SHORT_SCAN_BYTES: Final = 32 * 1024
+SHORT_SCAN_RECORDS: Final = 200  # about 0.2 ms of parsing
 
 _FIRST_MAGIC_2_VERSION: Final = 3  # from this Produce version on: exactly one batch, in format 2
 _NEWER_CODES: Final = (ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
+
+_Batch = tuple[BatchHeader, memoryview]
 
 
 class ValidatedAppend:
     """Validated record batches in writable views, ready to be assigned offsets and a leader epoch.
 
-    ``log_append_time`` goes into the Produce response: it is the broker's time on LogAppendTime
-    topics, and otherwise -1. If ``needs_conversion`` is set, ``batches`` is empty, and the caller
-    must finish the validation with ``convert_append``. ``parsed`` counts the format 2 records that
-    were parsed. ``corrected`` is set if a batch's records disagreed with its header.
+    ``parsed`` counts the format 2 records that were parsed. ``corrected`` is set if a batch's
+    records disagreed with its header.
     """
 
-    __slots__ = ("batches", "corrected", "log_append_time", "needs_conversion", "parsed")
+    __slots__ = ("batches", "corrected", "parsed")
 
-    def __init__(
-        self,
-        batches: list[tuple[BatchHeader, memoryview]],
-        log_append_time: int = NO_TIMESTAMP,
-        needs_conversion: bool = False,
-    ) -> None:
+    def __init__(self, batches: list[_Batch]) -> None:
         self.batches = batches
-        self.log_append_time = log_append_time
-        self.needs_conversion = needs_conversion
         self.parsed = 0
         self.corrected = False
-
-    def note_parsed(self, header: BatchHeader, facts: RecordFacts) -> None:
-        """Count a batch's records as ``parsed``; set ``corrected`` if they contradict
-        ``header``.
-        """
-        self.parsed += header.records_count
-        self.corrected |= facts.contradicts(header)
 
 
 class NotAllowedInVersion(KafkaError):
@@ -105,21 +93,6 @@ def error_code_for_version(produce_version: int, code: ErrorCode) -> ErrorCode:
     if produce_version < _FIRST_MAGIC_2_VERSION and code in _NEWER_CODES:
         return ErrorCode.CORRUPT_MESSAGE
     return code
-
-
-def too_large(size: int, rules: AppendRules) -> KafkaError:
-    return KafkaError(
-        ErrorCode.MESSAGE_TOO_LARGE,
-        f"the record batch size of {size} bytes exceeds the maximum configured value of "
-        f"{rules.max_message_bytes} (max.message.bytes)",
-    )
-
-
-def too_many_records() -> KafkaError:
-    return TooLargeToParse(
-        ErrorCode.MESSAGE_TOO_LARGE,
-        f"too many records for one partition: the broker parses at most {CONVERTED_RECORDS_MAX}",
-    )
 
 
 def _check_header(header: BatchHeader, data: memoryview, size: int, rules: AppendRules) -> None:
@@ -167,45 +140,89 @@ def _check_header(header: BatchHeader, data: memoryview, size: int, rules: Appen
 
 
 def _validate_records(
-    checked: Sequence[tuple[BatchHeader, memoryview]],
-    rules: AppendRules,
-    now_ms: int,
-    trusted_records: int,
+    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
 ) -> ValidatedAppend:
-    """Validate the records of batches whose headers are valid.
+    """Validate the records of batches whose headers are valid."""
+    try:
+        if len(batches) > 1:
+            return _validate_together(batches, rules, now_ms, trusted_records, budget)
+        return _validate_each(batches, rules, now_ms, trusted_records, budget)
+    except TooLargeToParse:
+        # A batch that would be accepted later must not fail for being a connection's first.
+        if trusted_records != DISTRUSTED:
+            with suppress(OverBudget):
+                return _validate_each(batches, rules, now_ms, ANY_COUNT, Budget(0))
+        raise
 
-    If the work would take too long on the event loop, return an empty result with
-    ``needs_conversion`` set instead.
+
+def _validate_together(
+    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
+) -> ValidatedAppend:
+    """Validate one partition's several batches, which only Produce v0 to v2 allow.
+
+    If one of them needs more than a short scan, none is trusted.
     """
-    result = ValidatedAppend([], reported_time(rules, now_ms))
-    size = 0
-    for header, data in checked:
-        max_timestamp, count = header.max_timestamp, header.records_count
-        if (
+    budget.require_unlimited()  # each is changed in place, so the work cannot be repeated
+    with suppress(OverBudget):
+        return _validate_each(batches, rules, now_ms, trusted_records, Budget(0))
+    if sum(header.records_count for header, _ in batches) > CONVERTED_RECORDS_MAX:
+        raise too_many_records()
+    return _validate_each(batches, rules, now_ms, DISTRUSTED, budget)
+
+
+def _validate_each(
+    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
+) -> ValidatedAppend:
+    """Parse the batches that need it, and rebuild those that cannot be stored as they were sent.
+
+    The limits on decompression and on a short scan apply to all batches together.
+    """
+    result = ValidatedAppend([])
+    remaining = rules.decompressed_limit
+    parsed_bytes = 0
+    for header, data in batches:
+        count = header.records_count
+        must_parse = (
             count > trusted_records
             or rules.must_parse_records(header, now_ms)
             or has_unusual_compression(header.attributes, data)
-        ):
-            size += len(data)
-            if (
-                header.attributes & CODEC_MASK
-                or rules.codec
-                or result.parsed + count > INLINE_WALK_RECORDS
-                or size > INLINE_WALK_BYTES
-            ):
-                return ValidatedAppend([], needs_conversion=True)
-            facts = check_records(bytes(data[HEADER_SIZE:]), header, rules, now_ms)
-            if not facts.sequential:  # the batch must be rebuilt with offsets 0, 1, 2…
-                return ValidatedAppend([], needs_conversion=True)
-            result.note_parsed(header, facts)
-            max_timestamp = facts.max_timestamp
-        result.batches.append(finalize_timestamp(data, header, max_timestamp, rules, now_ms))
+        )
+        if not must_parse:
+            result.batches.append(
+                _with_timestamp(header, data, header.max_timestamp, rules, now_ms)
+            )
+            continue
+
+        result.parsed += count
+        parsed_bytes += len(data)
+        sent_codec = header.attributes & CODEC_MASK
+        stored_codec = sent_codec if rules.codec is None else rules.codec
+        is_small = result.parsed <= SHORT_SCAN_RECORDS and parsed_bytes <= SHORT_SCAN_BYTES
+        is_short_scan = is_small and not sent_codec and not stored_codec
+        if not is_short_scan:
+            budget.spend(BATCH_COST + len(data) + count * RECORD_COST)
+        if count > CONVERTED_RECORDS_MAX:
+            raise too_many_records()
+
+        body = data[HEADER_SIZE:]
+        payload = decompress(sent_codec, body, remaining, 2, budget) if sent_codec else bytes(body)
+        remaining = remaining - len(payload) if len(payload) < remaining else 0
+        facts = check_records(
+            payload, header, rules, now_ms, UNLIMITED if is_short_scan else budget
+        )
+        result.corrected |= facts.contradicts(header)
+
+        if stored_codec != sent_codec or not facts.sequential:
+            from kavka.protocol.records.convert import rebuild_batch  # keeps start-up fast
+
+            header, data = rebuild_batch(header, payload, facts, stored_codec, rules, budget)
+        result.batches.append(_with_timestamp(header, data, facts.max_timestamp, rules, now_ms))
     return result
 
 
-def finalize_timestamp(
-    data: memoryview, header: BatchHeader, max_timestamp: int, rules: AppendRules, now_ms: int
-) -> tuple[BatchHeader, memoryview]:
+def _with_timestamp(
+    header: BatchHeader, data: memoryview, max_timestamp: int, rules: AppendRules, now_ms: int
+) -> _Batch:
     """Set the batch's final timestamp type and max timestamp, updating the checksum if needed."""
     if rules.timestamp_type == LOG_APPEND_TIME:
         set_log_append_time(data, 0, len(data), now_ms)
@@ -245,75 +262,67 @@ def _check_zstd(header: BatchHeader, produce_version: int) -> None:
         )
 
 
-def _validate_several(
-    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int, trusted_records: int
+def _validate_entries(
+    data: memoryview,
+    rules: AppendRules,
+    now_ms: int,
+    produce_version: int,
+    trusted_records: int,
+    budget: Budget,
 ) -> ValidatedAppend:
     """Validate produced data that is not exactly one complete record batch.
 
     It may be a legacy message set, or truncated or invalid data.
     """
+    budget.spend(BATCH_COST + len(data))
     entries = list(islice(iter_batches(data), CONVERTED_RECORDS_MAX + 1))
     if len(entries) > CONVERTED_RECORDS_MAX:
         raise too_many_records()
     if entries and entries[0][2] == 2:
         _check_zstd(read_header(data), produce_version)  # Kafka checks this first
     _check_version_rules(entries, produce_version)
-    checked: list[tuple[BatchHeader, memoryview]] = []
+    batches: list[_Batch] = []
     for pos, size, magic in entries:
         if magic == 2:
             view = data[pos : pos + size]
             header = read_header(view)
             _check_header(header, view, size, rules)
-            checked.append((header, view))
-    if len(checked) < len(entries):  # message sets are checked while they are converted
-        return ValidatedAppend([], needs_conversion=True)
-    return _validate_records(checked, rules, now_ms, trusted_records)
+            batches.append((header, view))
+    if len(batches) == len(entries):
+        return _validate_records(batches, rules, now_ms, trusted_records, budget)
+    from kavka.protocol.records.convert import up_convert  # keeps start-up fast
 
-
-def reported_time(rules: AppendRules, now_ms: int) -> int:
-    """Return the log append time to report in the response."""
-    return now_ms if rules.timestamp_type == LOG_APPEND_TIME else NO_TIMESTAMP
+    return ValidatedAppend([up_convert(data, entries, rules, now_ms, budget)])
 
 
 def validate(
-    data: memoryview, rules: AppendRules, now_ms: int, produce_version: int
-) -> ValidatedAppend:
-    """Validate the records that a Produce request carries for one partition.
-
-    ``data`` must be writable, because on LogAppendTime topics the timestamp and checksum are
-    updated in place. Up to Produce v2, an empty message set is valid and yields no batch.
-
-    Raises KafkaError CORRUPT_MESSAGE, INVALID_RECORD (CORRUPT_MESSAGE below Produce v3),
-    MESSAGE_TOO_LARGE, INVALID_TIMESTAMP or UNSUPPORTED_COMPRESSION_TYPE. The error is a
-    :class:`RecordsRejected` if individual records caused it.
-    """
-    header = rules.try_fast_path(data, now_ms, produce_version)
-    if header is not None:
-        return ValidatedAppend([(named_header(header), data)])
-    return validate_slow_path(data, rules, now_ms, produce_version)
-
-
-def validate_slow_path(
     data: memoryview,
     rules: AppendRules,
     now_ms: int,
     produce_version: int,
     trusted_records: int = ANY_COUNT,
+    budget: Budget = UNLIMITED,
 ) -> ValidatedAppend:
     """Validate the records that a Produce request carries for one partition.
 
-    This is :func:`validate` without its first step, which tries to accept the batch by its header
-    and checksum alone. If a batch has more than ``trusted_records`` records, the records are always
-    parsed.
+    ``data`` must be writable, because a batch's timestamp and checksum are updated in place. Up to
+    Produce v2, an empty message set is valid and yields no batch. If a batch has more than
+    ``trusted_records`` records, the records are always parsed.
+
+    Raises KafkaError CORRUPT_MESSAGE, INVALID_RECORD (CORRUPT_MESSAGE below Produce v3),
+    MESSAGE_TOO_LARGE, INVALID_TIMESTAMP or UNSUPPORTED_COMPRESSION_TYPE. The error is a
+    :class:`RecordsRejected` if individual records caused it. Raises OverBudget, with ``data``
+    unchanged, if the work exceeds ``budget``.
     """
     try:
-        if len(data) >= HEADER_SIZE and data[MAGIC_OFFSET] == 2:
+        size = len(data)
+        if size >= HEADER_SIZE and data[MAGIC_OFFSET] == 2:
             header = read_header(data)
-            if header.batch_length == len(data) - LOG_OVERHEAD:
+            if header.batch_length == size - LOG_OVERHEAD:
                 _check_zstd(header, produce_version)
-                _check_header(header, data, len(data), rules)
-                return _validate_records(((header, data),), rules, now_ms, trusted_records)
-        return _validate_several(data, rules, now_ms, produce_version, trusted_records)
+                _check_header(header, data, size, rules)
+                return _validate_records(((header, data),), rules, now_ms, trusted_records, budget)
+        return _validate_entries(data, rules, now_ms, produce_version, trusted_records, budget)
     except KafkaError as error:
         error.code = error_code_for_version(produce_version, error.code)
         raise

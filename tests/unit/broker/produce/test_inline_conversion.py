@@ -20,8 +20,8 @@ from kavka.broker.requests.conversions import INLINE_BYTES_MAX, Conversions, sha
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import PartitionProduceData, ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
-from kavka.protocol.records import convert
-from kavka.protocol.records.append_rules import AppendRules
+from kavka.protocol.records import validate
+from kavka.protocol.records.append_rules import DISTRUSTED, AppendRules
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME,
@@ -239,7 +239,7 @@ def test_each_partition_of_an_old_fetch_skips_its_markers_or_fails_alone(broker)
 
 def test_all_connections_share_the_budget_of_an_iteration(broker, monkeypatch):
     per_iteration = [0]
-    check_records = convert.check_records
+    check_records = validate.check_records
 
     def noting(payload, *rest):
         if asyncio._get_running_loop():
@@ -248,7 +248,7 @@ def test_all_connections_share_the_budget_of_an_iteration(broker, monkeypatch):
             per_iteration[-1] += len(payload)
         return check_records(payload, *rest)
 
-    monkeypatch.setattr(convert, "check_records", noting)
+    monkeypatch.setattr(validate, "check_records", noting)
     with ExitStack() as stack:
         clients = [stack.enter_context(connect(broker)) for _ in range(20)]
         topic = new_topic(clients[0], {"cleanup.policy": "compact"})
@@ -268,7 +268,7 @@ def fits(data, **settings):
     view = memoryview(bytearray(data))
     rules = AppendRules(max_message_bytes=1 << 20, **settings)
     try:
-        convert.convert_append(view, rules, NOW, 2, Budget(INLINE_BYTES_MAX))
+        validate.validate(view, rules, NOW, 2, DISTRUSTED, Budget(INLINE_BYTES_MAX))
     except OverBudget:
         assert view == data
         return False
@@ -358,16 +358,22 @@ def test_a_zstd_frame_cannot_use_the_window_of_an_earlier_batch(inline):
 
 
 def test_nothing_is_converted_inline_while_a_thread_converts():
+    def parsed_inline(subject, codec):
+        view = memoryview(bytearray(batch(records(), codec)))
+        rules = AppendRules(max_message_bytes=1 << 20)
+        result = subject.try_inline(validate.validate, view, rules, NOW, 9, DISTRUSTED)
+        return result is not None
+
     async def run():
         subject = Conversions()
         may_end = threading.Event()
         in_thread = asyncio.create_task(subject.run(may_end.wait))
         await asyncio.sleep(0)
-        meanwhile = subject.try_inline(bool)
+        meanwhile = [parsed_inline(subject, codec) for codec in (LZ4, NONE)]
         may_end.set()
         await in_thread
-        assert meanwhile is None
-        assert subject.try_inline(bool)
+        assert meanwhile == [False, True]  # a short scan calls no codec
+        assert parsed_inline(subject, LZ4)
 
     asyncio.run(run())
 

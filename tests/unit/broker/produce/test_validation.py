@@ -24,7 +24,7 @@ from kavka.protocol.messages.k44_incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
 )
-from kavka.protocol.records import convert, validate
+from kavka.protocol.records import validate
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
     BatchHeader,
@@ -74,7 +74,6 @@ def parsed(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, threading.Thread]
         return check_records(payload, header, *rest)
 
     monkeypatch.setattr(validate, "check_records", noting)
-    monkeypatch.setattr(convert, "check_records", noting)
     return seen
 
 
@@ -270,7 +269,7 @@ def test_a_request_of_many_small_batches_yields_to_the_event_loop(
 
 
 def test_a_first_batch_that_is_too_large_to_parse_is_accepted(client, topic, monkeypatch) -> None:
-    monkeypatch.setattr(convert, "CONVERTED_RECORDS_MAX", 10)
+    monkeypatch.setattr(validate, "CONVERTED_RECORDS_MAX", 10)
     assert not error_of(client, topic, batch(11, codec=GZIP))
     wrong = batch(11, codec=GZIP, max_timestamp=-1)
     assert error_of(client, topic, wrong) == ErrorCode.MESSAGE_TOO_LARGE

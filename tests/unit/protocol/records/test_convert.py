@@ -12,10 +12,7 @@ from kavka.protocol.records import batch as b
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import Buffer, Record, build_batch, iter_batches, read_header
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
-from kavka.protocol.records.convert import (
-    convert_append,
-    down_convert,
-)
+from kavka.protocol.records.convert import down_convert
 from kavka.protocol.records.legacy import build_message_set, read_message, read_records
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import ValidatedAppend, validate
@@ -45,9 +42,7 @@ def untimed(items: list[Record]) -> list[Record]:
 def append(data: bytes, version: int = 2, **fields: Any) -> ValidatedAppend:
     rules = AppendRules(**{"max_message_bytes": 1 << 20, **fields})
     view = memoryview(bytearray(data))
-    result = validate(view, rules, T, version)
-    assert result.needs_conversion
-    return convert_append(view, rules, T, version)
+    return validate(view, rules, T, version)
 
 
 def append_error(data: bytes, version: int = 2, **fields: Any) -> KafkaError:
@@ -64,7 +59,7 @@ def append_error(data: bytes, version: int = 2, **fields: Any) -> KafkaError:
 def test_message_sets_become_one_batch(magic: int, codec: int) -> None:
     result = append(build_message_set(records(), magic, codec=codec))
     ((header, view),) = result.batches
-    assert b.crc_ok(view, 0, len(view)) and not view.readonly and result.log_append_time == -1
+    assert b.crc_ok(view, 0, len(view)) and not view.readonly
     assert (header.codec, header.producer_id, header.base_sequence) == (codec, -1, -1)
     assert (header.base_offset, header.last_offset_delta, header.records_count) == (0, 2, 3)
     assert read_all(view) == (records() if magic else untimed(records()))
@@ -94,7 +89,6 @@ def test_up_conversion_applies_log_append_time_and_the_topic_codec() -> None:
     )
     ((header, view),) = result.batches
     assert (header.codec, header.timestamp_type, header.max_timestamp) == (4, 1, T)
-    assert result.log_append_time == T
     assert read_all(view) == [r._replace(timestamp=T) for r in records()]
 
 
@@ -322,5 +316,4 @@ def test_mutated_input_raises_only_kafka_errors(
 def append_if_needed(data: bytearray) -> None:
     rules = AppendRules(max_message_bytes=1 << 20, compacted=True, decompressed_limit=1 << 16)
     view = memoryview(bytearray(data))
-    if validate(view, rules, T, 2).needs_conversion:
-        convert_append(view, rules, T, 2)
+    validate(view, rules, T, 2)

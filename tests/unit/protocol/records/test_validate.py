@@ -13,10 +13,10 @@ from kavka.protocol.records import batch as b
 from kavka.protocol.records import validate as v
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import Record, build_batch, iter_records, read_header
-from kavka.protocol.records.convert import convert_append
+from kavka.protocol.records.budget import Budget, OverBudget
 from kavka.protocol.records.legacy import build_message_set
 from kavka.protocol.records.record_checks import MAX_RECORD_ERRORS, RecordsRejected, check_records
-from kavka.protocol.records.validate import ValidatedAppend, validate, validate_slow_path
+from kavka.protocol.records.validate import ValidatedAppend, validate
 from tests.support.scale import scaled
 
 NOW = 1_500_000_000_000
@@ -51,14 +51,7 @@ def patched(at: int, new: bytes, **fields: Any) -> bytearray:
 def check(
     data: bytes | bytearray, topic: AppendRules | None = None, version: int = 8
 ) -> ValidatedAppend:
-    """Validate the data and convert it if needed, like the Produce handler."""
-    topic = topic or rules()
-    view = memoryview(bytearray(data))
-    result = validate(view, topic, NOW, version)
-    if not result.needs_conversion:
-        return result
-    assert result.batches == []
-    return convert_append(view, topic, NOW, version)
+    return validate(memoryview(bytearray(data)), topic or rules(), NOW, version)
 
 
 def validation_error(
@@ -82,10 +75,10 @@ def stored(result: ValidatedAppend) -> list[Record]:
 def test_a_valid_batch_is_accepted_unchanged(codec: int) -> None:
     data = one(codec=codec)
     view = memoryview(bytearray(data))
-    result = validate(view, rules(), NOW, 7)
+    result = validate(view, rules(), NOW, 7, budget=Budget(0))
     ((header, batch),) = result.batches
     assert batch is view and batch == data and header == read_header(data)
-    assert result.log_append_time == -1 and not result.needs_conversion
+    assert not result.parsed
 
 
 def test_records_are_not_parsed_unless_needed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -236,7 +229,7 @@ def test_a_producers_log_append_time_becomes_create_time(codec: int) -> None:
 def test_log_append_time_topic_sets_the_broker_time(codec: int) -> None:
     data = bytearray(build_batch(records(timestamp=5), base_offset=0, codec=codec))
     result = check(data, rules(timestamp_type=b.LOG_APPEND_TIME, before_max_ms=1, after_max_ms=1))
-    assert result.log_append_time == NOW
+    assert result.batches[0][0].max_timestamp == NOW
     assert result.batches[0][0].timestamp_type == b.LOG_APPEND_TIME
     assert stored(result) == records(timestamp=NOW)
     assert result.batches[0][1][61:] == data[61:]  # the records themselves were not touched
@@ -304,10 +297,21 @@ def test_record_errors_are_bounded() -> None:
     assert str(len(many)) in str(error)
 
 
-@pytest.mark.parametrize(("count", "inline"), [(v.INLINE_WALK_RECORDS, True), (201, False)])
-def test_large_batches_are_parsed_off_the_event_loop(count: int, inline: bool) -> None:
-    data = memoryview(bytearray(build_batch(records(count), base_offset=0)))
-    assert validate(data, rules(compacted=True), NOW, 8).needs_conversion is not inline
+@pytest.mark.parametrize(
+    ("short", "long"),
+    [
+        (records(v.SHORT_SCAN_RECORDS), records(v.SHORT_SCAN_RECORDS + 1)),
+        (records(1, value=bytes(32_000)), records(1, value=bytes(v.SHORT_SCAN_BYTES))),
+    ],
+)
+def test_only_a_short_scan_needs_no_budget(short: list[Record], long: list[Record]) -> None:
+    def parsed(items: list[Record]) -> int:
+        data = memoryview(bytearray(build_batch(items, base_offset=0)))
+        return validate(data, rules(compacted=True), NOW, 8, budget=Budget(0)).parsed
+
+    assert parsed(short) == len(short)
+    with pytest.raises(OverBudget):
+        parsed(long)
 
 
 def test_compacted_topics_reject_malformed_records() -> None:
@@ -337,7 +341,7 @@ def test_batches_are_recompressed_with_the_topic_codec(source: int, target: int)
 def test_recompression_still_applies_timestamp_rules() -> None:
     result = check(one(codec=1), rules(codec=0, timestamp_type=b.LOG_APPEND_TIME))
     assert stored(result) == records(timestamp=NOW)
-    assert result.log_append_time == NOW
+    assert result.batches[0][0].max_timestamp == NOW
 
 
 def test_size_limit_applies_to_the_recompressed_batch() -> None:
@@ -502,7 +506,7 @@ def test_slow_path_accepts_everything_that_the_fast_path_accepts(
     topic = rules(**settings)
     header = topic.try_fast_path(memoryview(data), NOW, version)
     if header is not None:
-        (closely,) = validate_slow_path(memoryview(data), topic, NOW, version).batches
+        (closely,) = validate(memoryview(data), topic, NOW, version).batches
         assert closely == (header, memoryview(data))
         assert bytes(data) == before
 
