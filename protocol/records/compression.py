@@ -217,6 +217,24 @@ _LZ4_MAX_LEVEL: Final = 12  # the library's maximum; higher levels behave the sa
 _UINT32_LE: Final = Struct("<I")
 _XXH_PRIMES: Final = (2654435761, 2246822519, 3266489917, 668265263, 374761393)
 _U32: Final = 0xFFFFFFFF
+_LZ4_USUAL_HEADER: Final = _LZ4_MAGIC + _LZ4_DESCRIPTOR + b"\x82"  # ends with its checksum
+_LZ4_FRONT: Final = Struct("<7sI")  # that header, and the size of the first block
+_LZ4_END_MARK: Final = bytes(4)
+_LZ4_FRAMING_BYTES: Final = _LZ4_FRONT.size + len(_LZ4_END_MARK)
+# cramjam tries to read a block both with and without a prefix that bounds its output, but consumers
+# cannot read such a prefix. With this one added, only the first reading is possible: as the start
+# of a block, these bytes would copy from before the start of the output.
+_LZ4_SIZE_PREFIX: Final = _UINT32_LE.pack(_LZ4_BLOCK)
+
+
+class _Lz4Output(threading.local):
+    """One thread's buffer for a decompressed block. Allocating it costs as much as using it."""
+
+    def __init__(self) -> None:
+        self.view = memoryview(bytearray(_LZ4_BLOCK))
+
+
+_lz4_output: Final = _Lz4Output()
 
 
 def _xxh32_short(data: bytes) -> int:
@@ -289,7 +307,7 @@ def _lz4_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -
             parts += (_UINT32_LE.pack(len(packed)), packed)
         else:
             parts += (_UINT32_LE.pack(len(block) | _LZ4_UNCOMPRESSED), block)
-    parts.append(_UINT32_LE.pack(0))
+    parts.append(_LZ4_END_MARK)
     return b"".join(parts)
 
 
@@ -310,7 +328,43 @@ def _lz4_frame_end(data: memoryview, first_block: int, flags: int, budget: Budge
     raise ValueError("the LZ4 frame is truncated")
 
 
+def _lz4_single_block(data: memoryview) -> bytes | None:
+    """Return the content of a valid frame with the usual header and one block, or else None.
+
+    Java and librdkafka write such frames for up to 64 KiB. Setting up the library's frame decoder
+    would take several times as long as the block.
+    """
+    size = len(data) - _LZ4_FRAMING_BYTES
+    if not 0 < size <= _LZ4_BLOCK:
+        return None
+    header, size_field = _LZ4_FRONT.unpack_from(data)
+    end = _LZ4_FRONT.size + size
+    is_one_block = size_field & ~_LZ4_UNCOMPRESSED == size and data[end:] == _LZ4_END_MARK
+    if header != _LZ4_USUAL_HEADER or not is_one_block:
+        return None
+    block = data[_LZ4_FRONT.size : end]
+    if size_field & _LZ4_UNCOMPRESSED:
+        return block.tobytes()
+    cramjam = _untyped("cramjam")
+    output = _lz4_output.view
+    try:
+        written = cramjam.lz4.decompress_block_into(_LZ4_SIZE_PREFIX + block, output)
+    except cramjam.DecompressionError:
+        return None  # the frame decoder reports the error
+    return output[:written].tobytes()
+
+
 def _lz4_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
+    content = _lz4_single_block(data)
+    if content is None:
+        return _lz4_decompress_frame(data, limit, magic, budget)
+    budget.spend(BLOCK_COST)
+    if len(content) > limit:
+        raise _TooLarge
+    return content
+
+
+def _lz4_decompress_frame(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     cramjam = _untyped("cramjam")
     if bytes(data[:4]) != _LZ4_MAGIC or len(data) < 7:
         raise ValueError("not an LZ4 frame")

@@ -218,6 +218,66 @@ def test_lz4_frames_that_java_cannot_read_are_rejected() -> None:
         assert error_of(LZ4, frame) is ErrorCode.CORRUPT_MESSAGE
 
 
+def lz4_frame_of(block: bytes) -> bytes:
+    return TEN_A[:7] + len(block).to_bytes(4, "little") + block + bytes(4)
+
+
+def lz4_block_of(data: bytes) -> bytes:
+    import lz4.block
+
+    return bytes(lz4.block.compress(data, store_size=False))
+
+
+@pytest.mark.parametrize("data", [b"a", b"a" * 2000, bytes(65_536)], ids=len)
+def test_a_single_lz4_block_needs_no_frame_decoder(
+    monkeypatch: pytest.MonkeyPatch, data: bytes
+) -> None:
+    monkeypatch.delattr("cramjam.lz4.decompress_into")
+    assert decompress(LZ4, compress(LZ4, data), LIMIT) == data
+
+
+@pytest.mark.parametrize("declared", [4096, 65_536])
+def test_an_lz4_block_with_a_size_prefix_is_rejected(declared: int) -> None:
+    import lz4.frame
+
+    frame = lz4_frame_of(declared.to_bytes(4, "little") + lz4_block_of(b"a" * 4096))
+    with pytest.raises(RuntimeError):
+        lz4.frame.decompress(frame)
+    assert error_of(LZ4, frame) is ErrorCode.CORRUPT_MESSAGE
+
+
+def test_an_lz4_block_cannot_exceed_the_block_size_of_its_frame() -> None:
+    expands_too_far = lz4_block_of(bytes(65_537))
+    is_too_long = lz4_block_of(random.Random(0).randbytes(65_536))
+    for block in (expands_too_far, is_too_long):
+        assert error_of(LZ4, lz4_frame_of(block)) is ErrorCode.CORRUPT_MESSAGE
+
+
+def test_single_lz4_blocks_get_the_results_of_the_frame_decoder(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def outcome(frame: bytes, limit: int, magic: int) -> bytes | str:
+        try:
+            return decompress(LZ4, frame, limit, magic)
+        except KafkaError as error:
+            return str(error)
+
+    rng = random.Random(0)
+    # A match at distance 0 copies from the unwritten output, and must not reveal another batch.
+    cases = [(compress(LZ4, b"secret" * 100), LIMIT, 2)]
+    cases.append((lz4_frame_of(b"\x1fa\0\0\x40\xc0" + b"z" * 12), LIMIT, 2))
+    for _ in range(scaled(30_000, default=3000)):
+        data = rng.randbytes(rng.randint(1, 40)) * rng.choice([1, 3, 50])
+        frame = bytearray(compress(LZ4, data))
+        for _ in range(rng.randrange(3)):
+            frame[rng.randrange(len(frame))] = rng.choice([0, 0x80, rng.randrange(256)])
+        limit = rng.choice([LIMIT, len(data), len(data) - 1])
+        cases.append((bytes(frame), limit, rng.randrange(3)))
+    found = [outcome(*case) for case in cases]
+    monkeypatch.setattr(c, "_lz4_single_block", lambda data: None)
+    assert found == [outcome(*case) for case in cases]
+
+
 def test_concatenated_zstd_frames_are_read() -> None:
     import zstandard
 
