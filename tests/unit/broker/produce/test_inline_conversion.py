@@ -333,8 +333,26 @@ def test_the_import_of_a_codec_needs_a_thread(monkeypatch):
 
 
 def test_work_that_is_given_up_leaves_earlier_batches_unchanged():
-    data = batch(records(), LZ4) + batch(records(1, INLINE_BYTES_MAX), LZ4)
-    assert not fits(data, timestamp_type=LOG_APPEND_TIME)
+    for first in (NONE, LZ4):
+        data = batch(records(), first) + batch(records(1, INLINE_BYTES_MAX), LZ4)
+        assert not fits(data, timestamp_type=LOG_APPEND_TIME)
+
+
+@pytest.mark.parametrize("settings", [{}, {"timestamp_type": LOG_APPEND_TIME}, {"codec": SNAPPY}])
+@pytest.mark.parametrize("codec", [NONE, *CODECS])
+def test_a_budget_that_runs_out_at_any_step_leaves_the_batch_unchanged(codec, settings):
+    data = batch(records(201, 1, (("name", b"value"),)), codec, max_timestamp=-1)
+    rules = AppendRules(max_message_bytes=1 << 20, **settings)
+    expected = validate.validate(memoryview(bytearray(data)), rules, NOW, 9).batches
+    view = memoryview(bytearray(data))
+    for left in count(0, 500):
+        try:
+            result = validate.validate(view, rules, NOW, 9, budget=Budget(left))
+            break
+        except OverBudget:
+            assert view == data
+    assert left > 0
+    assert result.batches == expected
 
 
 def test_a_reused_context_keeps_nothing_of_a_failed_stream():

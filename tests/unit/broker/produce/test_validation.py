@@ -34,8 +34,10 @@ from kavka.protocol.records.batch import (
     crc_ok,
     iter_batches,
     read_header,
+    set_sync_flag,
 )
 from kavka.protocol.records.compression import GZIP, NONE, ZSTD, compress
+from kavka.replication.partitions.partition import Partition
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
 from tests.unit.protocol.records import frame_samples
@@ -235,6 +237,26 @@ def test_only_the_first_batches_of_a_correct_client_are_parsed(client, topic, pa
         assert not error_of(client, topic, batch(records))
     assert [records for records, _ in parsed] == [1, 5]
     assert sum(runs) == 5
+
+
+def test_a_parsed_batch_takes_the_append_fast_path(client, monkeypatch) -> None:
+    client.create_topics("parsed", **{"cleanup.policy": "compact"})
+    for _ in range(2):  # these begin the leader epoch and set the segment's time limit
+        assert not error_of(client, "parsed", batch())
+    monkeypatch.delattr(Partition, "append_as_leader")
+    for codec in (NONE, GZIP):
+        assert not error_of(client, "parsed", batch(codec=codec))
+    assert [header.base_offset for header in stored(client, "parsed")] == [0, 3, 6, 9]
+
+
+def test_a_batch_with_the_sync_flag_is_flushed_in_a_dead_letter_topic(broker, client) -> None:
+    client.create_topics("letters", **{"errors.deadletterqueue.group.enable": "true"})
+    flagged = bytearray(batch())
+    set_sync_flag(flagged)
+    for sent in (batch(), batch(), bytes(flagged)):  # the third could take the append fast path
+        assert not error_of(client, "letters", sent)
+    log = broker.parts.replicas.partition("letters", 0).log
+    wait_for("the flush", lambda: log.unsynced.records_synced_to == 9)
 
 
 def test_large_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> None:

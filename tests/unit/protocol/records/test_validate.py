@@ -314,6 +314,20 @@ def test_only_a_short_scan_needs_no_budget(short: list[Record], long: list[Recor
         parsed(long)
 
 
+@pytest.mark.parametrize(("codec", "parsed"), [(0, 3), (3, 6)])
+def test_several_batches_are_all_parsed_if_one_needs_more_than_a_short_scan(
+    codec: int, parsed: int
+) -> None:
+    result = check(one() + one(codec=codec, max_timestamp=-1), version=2)
+    assert result.parsed == parsed
+    assert [header.max_timestamp for header, _ in result.batches] == [NOW + 2] * 2
+
+
+def test_a_correction_counts_although_a_later_batch_is_compressed() -> None:
+    data = memoryview(one(max_timestamp=-1) + one(codec=3))
+    assert validate(data, rules(), NOW, 2, trusted_records=0).corrected
+
+
 def test_compacted_topics_reject_malformed_records() -> None:
     data = patched(61, b"\x0b")  # the first record's length becomes negative
     assert check(data).batches
