@@ -150,8 +150,10 @@ def _validate_records(
     except TooLargeToParse:
         # A batch that would be accepted later must not fail for being a connection's first.
         if trusted_records != DISTRUSTED:
+            # The batches before it may have been corrected in place.
+            current = [(read_header(data), data) for _, data in batches]
             with suppress(OverBudget):
-                return _validate_each(batches, rules, now_ms, ANY_COUNT, Budget(0))
+                return _validate_each(current, rules, now_ms, ANY_COUNT, Budget(0))
         raise
 
 

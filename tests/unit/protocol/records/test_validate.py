@@ -328,6 +328,15 @@ def test_a_correction_counts_although_a_later_batch_is_compressed() -> None:
     assert validate(data, rules(), NOW, 2, trusted_records=0).corrected
 
 
+def test_a_corrected_header_is_returned_although_a_later_batch_is_too_large_to_parse() -> None:
+    too_large = build_batch(records(1, value=bytes(5000)), base_offset=0, codec=3)
+    data = memoryview(one(max_timestamp=NOW + 1) + too_large)
+    result = validate(data, rules(decompressed_limit=1000), NOW, 2, trusted_records=0)
+    (header, corrected), _ = result.batches
+    assert header == read_header(corrected)
+    assert header.max_timestamp == NOW + 2
+
+
 def test_compacted_topics_reject_malformed_records() -> None:
     data = patched(61, b"\x0b")  # the first record's length becomes negative
     assert check(data).batches
