@@ -248,6 +248,17 @@ class FileSystem:
         """Load ``size`` bytes at ``offset`` into the page cache, and wait for them."""
         platform.load_into_cache(file.fileno(), offset, size)
 
+    def may_be_cold(self, path: str) -> bool:
+        """Return whether reading the start of a file may have to wait for the device."""
+        if type(self) is not FileSystem:
+            return False
+        with contextlib.closing(self.open(path)) as file:
+            return not platform.is_cached(file.fileno(), 0, if_unknown=False)
+
+    def prefetch(self, file: File, size: int, offset: int) -> None:
+        """Start to load ``size`` bytes at ``offset`` into the page cache. This is only a hint."""
+        platform.prefetch(file.fileno(), offset, size)
+
     def try_lock(self, file: File) -> bool:
         """Lock ``file`` until it is closed; return False if another broker has locked it."""
         return platform.lock_against_brokers(file.fileno())

@@ -386,10 +386,10 @@ def _sync(fd: int) -> None:
     os.fsync(fd)
 
 
-def is_cached(fd: int, offset: int) -> bool:
-    """Return whether the byte at ``offset`` is in the page cache; True if that is unknown."""
+def is_cached(fd: int, offset: int, *, if_unknown: bool = True) -> bool:
+    """Return whether the byte at ``offset`` is in the page cache."""
     if not _RWF_NOWAIT:
-        return True
+        return if_unknown
     try:
         count = os.preadv(fd, _PROBE_BUFFERS, offset, _RWF_NOWAIT)
         # Linux 5.9 and 5.10 may return 0 instead of EAGAIN, as if the file ended here.
@@ -397,7 +397,13 @@ def is_cached(fd: int, offset: int) -> bool:
     except BlockingIOError:
         return False
     except OSError:  # some file systems reject the flag
-        return True
+        return if_unknown
+
+
+def prefetch(fd: int, offset: int, size: int) -> None:
+    """Start to load ``size`` bytes at ``offset`` into the page cache, where the system can."""
+    if hasattr(os, "posix_fadvise"):
+        os.posix_fadvise(fd, offset, size, os.POSIX_FADV_WILLNEED)
 
 
 def load_into_cache(fd: int, offset: int, size: int) -> None:

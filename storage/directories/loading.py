@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from threading import Lock
 from typing import Final, NamedTuple
@@ -97,11 +98,14 @@ async def load_all(
 
     loop = asyncio.get_running_loop()
     timer = loop.call_later(PROGRESS_SECONDS, report)
+    # The loop's default executor has only four more threads than the machine has cores.
+    threads = ThreadPoolExecutor(max(len(shares), 1), "kavka-load")
     try:
         jobs = zip(shares.values(), parts, strict=True)
-        await asyncio.gather(*(loop.run_in_executor(None, load_share, *job) for job in jobs))
+        await asyncio.gather(*(loop.run_in_executor(threads, load_share, *job) for job in jobs))
     finally:
         timer.cancel()
+        threads.shutdown(wait=False)
     return [result for part in parts for result in part]
 
 
