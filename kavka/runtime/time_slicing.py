@@ -50,17 +50,21 @@ async def iterate_in_slices(items: Iterable[T], at_once: int = 20) -> AsyncItera
         yield item
 
 
-async def iterate_timed(items: Iterable[T], now: Callable[[], float]) -> AsyncIterator[T]:
+async def iterate_timed(
+    items: Iterable[T], now: Callable[[], float], slices: int = 1
+) -> AsyncIterator[T]:
     """Iterate over ``items``, yielding to the event loop every ``SLICE_SECONDS`` of ``now``.
 
     Use this if the work per item varies. Pass a copy of a collection that may change meanwhile.
+    Work that must keep up with the clients can take several ``slices`` at a time.
     """
-    end = now() + SLICE_SECONDS
+    seconds = slices * SLICE_SECONDS
+    end = now() + seconds
     for item in items:
         yield item
         if now() >= end:
             await asyncio.sleep(0)
-            end = now() + SLICE_SECONDS
+            end = now() + seconds
 
 
 async def gather_in_batches(

@@ -46,6 +46,7 @@ from kavka.storage.log.log import Log
 log = get_logger("kavka.storage.directories.capacity")
 
 _SELF: Final = -1  # in place of this broker's id
+_SLICES: Final = 20  # per event loop iteration; with fewer, producers outrun the deletion
 _REMOVAL_SECONDS: Final = 2.0  # one slow disk must not hold up the others
 
 
@@ -219,15 +220,18 @@ class Trimmer:
 
     async def _list(self, logs: list[Log], size: int) -> TrimVolumeResponse:
         """Free the space that holds no records, and list the oldest ``size`` bytes of ``logs``."""
-        rolled = [each for each in logs if each.unsynced.has_full_segments]
-        await asyncio.gather(*map(self._logs.flush, rolled))  # frees their preallocated space
+        # A flush trims rolled segments. Without ``preallocate`` that frees little, and waiting for
+        # the flushes of all rolls would let the volume run full.
+        preallocated = [each for each in logs if each.config.preallocate]
+        untrimmed = [each for each in preallocated if each.unsynced.has_full_segments]
+        await asyncio.gather(*map(self._logs.flush, untrimmed))
         await self.remove_deleted()
         found = TrimVolumeResponse()
         if not logs:
             return found
         planner = DeletionPlanner()
         async with self._deleting:
-            async for each in iterate_timed(logs, logs[0].clock.monotonic):
+            async for each in iterate_timed(logs, logs[0].clock.monotonic, _SLICES):
                 found.data_bytes += each.size
                 if is_deletable(each):
                     found.deletable_bytes += each.size
@@ -240,18 +244,17 @@ class Trimmer:
     async def _delete(self, logs: list[Log], segments: list[OldSegment], name: str) -> bool:
         """Delete those of ``segments`` that still exist, and return whether there were any."""
         listed = _by_partition(segments)
+        chosen = {
+            each: listed[each.topic_partition] for each in logs if each.topic_partition in listed
+        }
+        if not chosen:
+            return False
         data = sum(each.size for each in logs)
-        deletions: list[SegmentDeletion] = []
         async with self._deleting:
-            for each in logs:
-                if each.topic_partition in listed and is_deletable(each):
-                    deletions += await self._delete_from(each, listed[each.topic_partition])
-                    await asyncio.sleep(0)
+            deletions = await self._delete_listed(chosen)
             if not deletions:
                 return False
-            # Skip file.delete.delay.ms: the space is needed now, and readers hold their files open.
-            remove = partial(self._remove, deletions, logs[0].clock.wall_ms())
-            await asyncio.get_running_loop().run_in_executor(None, remove)
+            await self._finish_removal(deletions, logs[0].clock.wall_ms())
         log.warning(
             "Oldest records deleted by capacity.policy=time_base: %s segments=%d bytes=%d "
             "data_bytes=%d",
@@ -262,21 +265,41 @@ class Trimmer:
         )
         return True
 
+    async def _delete_listed(self, chosen: Mapping[Log, list[OldSegment]]) -> list[SegmentDeletion]:
+        """Delete the listed segments of each log. One that awaits a flush holds up no other."""
+        deletions: list[SegmentDeletion] = []
+        unsynced: list[Log] = []
+        now = next(iter(chosen)).clock.monotonic
+        async for each in iterate_timed(chosen, now, _SLICES):
+            if _prepare(each, chosen[each]):
+                unsynced.append(each)
+            else:
+                deletions += await self._delete_from(each, chosen[each])
+        one_at_a_time = asyncio.Lock()  # many flushes can end in one iteration of the loop
+
+        async def delete_after_flush(each: Log) -> None:
+            await self._logs.flush(each)
+            async with one_at_a_time:
+                deletions.extend(await self._delete_from(each, chosen[each]))
+                await asyncio.sleep(0)
+
+        await asyncio.gather(*map(delete_after_flush, unsynced))
+        return deletions
+
     async def _delete_from(self, each: Log, listed: list[OldSegment]) -> list[SegmentDeletion]:
-        _roll_if_listed(each, listed)
-        count = _count_listed(each, listed)
-        if not count:
-            return []
+        """Delete a log's listed segments, and start to remove their files."""
+        steps = range(0, len(listed), SEGMENTS_AT_ONCE)
         gone: list[SegmentDeletion] = []
         try:
-            if prepare_deletion(each, count):
-                await self._logs.flush(each)
-            for _ in range(0, count, SEGMENTS_AT_ONCE):
-                if gone:
-                    await asyncio.sleep(0)
+            async for _ in iterate_timed(steps, each.clock.monotonic, _SLICES):
+                # Retention, or the topic's deletion, can run between the steps.
+                step = _count_listed(each, listed, SEGMENTS_AT_ONCE) if is_deletable(each) else 0
+                if not step:
+                    break
                 self._logs.abort_cleaning(each)
-                step = _count_listed(each, listed, SEGMENTS_AT_ONCE)  # retention runs meanwhile
-                gone += delete_oldest(each, step, "capacity.policy=time_base")
+                renamed = delete_oldest(each, step, "capacity.policy=time_base")
+                self._logs.remover.remove_segments(renamed, now=True)  # readers hold them open
+                gone += renamed
         except KafkaError as error:
             log.warning("Failed to delete segments for capacity.policy=time_base: %s", error)
         topic, partition = each.topic_partition
@@ -294,15 +317,27 @@ class Trimmer:
             self._on_deleted(each.topic_partition, gone)
         return gone
 
-    def _remove(self, deletions: list[SegmentDeletion], now_ms: int) -> None:
-        for deletion in deletions:
-            try:
-                deletion.run(self._fs)
-            except OSError as error:
-                log.warning("Failed to delete files and will retry at the next startup: %s", error)
+    async def _finish_removal(self, deletions: list[SegmentDeletion], now_ms: int) -> None:
+        """Note the trim in each log directory, and wait until the files are gone.
+
+        The wait has no limit: a measurement that still counted the files would cost more records.
+        """
         partitions = {os.path.dirname(each.path) for each in deletions}
-        for path in set(map(os.path.dirname, partitions)):
-            note_trim(self._fs, path, now_ms)
+        for path in sorted(set(map(os.path.dirname, partitions))):
+            thread = self._logs.directories.disk_of(path).deletions  # runs its jobs in order
+            await thread.run(partial(note_trim, self._fs, path, now_ms))
+
+
+def _prepare(each: Log, listed: list[OldSegment]) -> bool:
+    """Prepare to delete a log's listed segments; return whether to flush the log first."""
+    if not is_deletable(each):
+        return False
+    _roll_if_listed(each, listed)
+    count = _count_listed(each, listed)
+    try:
+        return count > 0 and prepare_deletion(each, count)
+    except KafkaError:  # the deletion reports it
+        return False
 
 
 def _can_wait(gauge: CapacityGauge, rules: CapacityRules) -> bool:

@@ -38,11 +38,11 @@ class FileRemover:
         self._is_urgent = False
         self._stopped = False
 
-    def remove_segments(self, deletions: Iterable[SegmentDeletion]) -> None:
-        """Schedule the removal of each segment's files, after that deletion's ``delay_ms``."""
+    def remove_segments(self, deletions: Iterable[SegmentDeletion], *, now: bool = False) -> None:
+        """Schedule the removal of each segment's files, ``now`` or after its ``delay_ms``."""
         for deletion in deletions:
             self._later(
-                deletion.delay_ms / 1000,
+                0 if now else deletion.delay_ms / 1000,
                 deletion.path,
                 lambda deletion=deletion: deletion.run(self._fs),  # type: ignore[misc]
                 f"segment {deletion.base_offset}",

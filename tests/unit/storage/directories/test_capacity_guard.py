@@ -15,7 +15,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
-from kavka.storage.fs import DiskSpace, FileSystem
+from kavka.storage.fs import DiskSpace, File, FileSystem
 from kavka.storage.log.log import Log
 from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values
@@ -421,5 +421,59 @@ def test_files_of_deleted_partitions_go_before_records_do(tmp_path: Path, percen
         await world.guard.check()
         await world.logs.directories.disk_of(world.paths[0]).deletions.run(lambda: None)
         assert not any(tmp_path.glob("disk0/*-delete")) and not world.guard.deleted_segments
+
+    run(tmp_path, test, capacity_policy="time_base")
+
+
+def test_time_base_frees_space_while_flushes_are_behind(tmp_path: Path) -> None:
+    released = threading.Event()
+
+    def hang(file: File) -> None:
+        if file.path.endswith(".log"):
+            released.wait()
+
+    async def test(world: World) -> None:
+        idle, busy = world.log("idle"), world.log("busy")
+        world.append(idle, timestamp=1)
+        for timestamp in range(2, 7):
+            world.append(busy, 100_000, timestamp)
+            busy.roll()
+        await world.logs.flush(busy)
+        oldest = Path(busy.segments.first.path)
+        world.fs.fdatasync = hang
+        try:
+            world.append(busy, timestamp=7)
+            busy.roll()
+            world.fs.others["disk0"] = TOTAL * 95 // 100 - world.in_files("disk0") // 2
+            checking = asyncio.create_task(world.guard.check())
+            await until(lambda: not any(oldest.parent.glob(f"{oldest.name}*")))
+            assert idle.log_start_offset == 0, "a power loss could take its new segment too"
+            world.fs.others.clear()
+        finally:
+            released.set()
+        await checking
+        assert (idle.log_start_offset, busy.log_start_offset) == (1, 1)
+
+    run(tmp_path, test, capacity_policy="time_base")
+
+
+def test_time_base_deletes_from_several_logs_in_one_iteration(tmp_path: Path) -> None:
+    async def test(world: World) -> None:
+        logs = [world.log("orders", index) for index in range(10)]
+        for timestamp in range(1, 11):
+            for log in logs:
+                world.append(log, timestamp=timestamp)
+                log.roll()
+        await asyncio.gather(*map(world.logs.flush, logs))
+        seen: list[int] = []
+
+        def note_progress() -> None:
+            world.fs.others.clear()
+            seen.append(world.guard.deleted_segments)
+
+        world.guard.on_deleted = lambda *_: asyncio.get_running_loop().call_soon(note_progress)
+        world.fs.others["disk0"] = TOTAL * 95 // 100 - world.in_files("disk0") // 50
+        await world.guard.check()
+        assert seen[0] == 10
 
     run(tmp_path, test, capacity_policy="time_base")
