@@ -68,7 +68,7 @@ def make_job(
         # New delete horizons must also hold if a jump of the clock turns out to be right.
         delete_retention_ms=topic.delete_retention_ms + jump_ms(cleaned.clock),
         hold_ms=hold_ms,
-        segment_bytes=topic.segment_bytes,
+        segment_bytes=cleaned.files.merge_bytes,
         segment_index_bytes=topic.segment_index_bytes,
         index_interval_bytes=topic.index_interval_bytes,
         map_bytes=config.get_int("log.cleaner.dedupe.buffer.size") // threads,

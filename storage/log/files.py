@@ -273,6 +273,14 @@ class LogFiles:
         self.force_roll_check()
 
     @property
+    def merge_bytes(self) -> int:
+        """The size up to which the log cleaner merges segments."""
+        config = self._config
+        if self._limits is None or not applies_to(config):
+            return config.segment_bytes
+        return min(config.segment_bytes, self._limits.capacity_bytes(self._segments.size))
+
+    @property
     def is_outgrown(self) -> bool:
         """Whether the active segment should roll before segment.bytes, to be compacted sooner."""
         size = self.active.size

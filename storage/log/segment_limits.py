@@ -4,6 +4,10 @@
 With Kafka's default of 7 days or 1 GiB per segment, the first two would delete far too late, and
 the last far too much. A log with those defaults therefore also rolls at the limits of this module.
 
+A ``compact,delete`` log has only the capacity limit, which also bounds what the cleaner merges.
+Without it, its one large segment would always count as the newest, and ``time_base`` would empty
+the other logs. The limits for retention would only make the cleaner work more often.
+
 Only appends roll, so a log that is not written costs nothing. The log caches its limits, and an
 append consults this module only when it reaches one of them.
 """
@@ -61,13 +65,12 @@ class LimitedLog(Protocol):
 def applies_to(config: TopicConfig) -> bool:
     """Return whether a topic leaves the size of its segments to the broker."""
     has_defaults = config.segment_ms == _DEFAULT_MS and config.segment_bytes == _DEFAULT_BYTES
-    only_deletes = "delete" in config.cleanup_policy and not config.compact
-    return has_defaults and only_deletes and not config.preallocate
+    return has_defaults and "delete" in config.cleanup_policy and not config.preallocate
 
 
 def append_span_ms(config: TopicConfig) -> int:
     """Return how far apart the batches of one append should be at most, as no roll splits it."""
-    if applies_to(config) and config.retention_ms >= 0:
+    if applies_to(config) and not config.compact and config.retention_ms >= 0:
         return config.retention_ms // _RETENTION_PARTS // _APPENDS_PER_SPAN
     return _NEVER
 
@@ -121,7 +124,7 @@ class SegmentLimits:
         self._drop_stale_limits()
 
     def _drop_stale_limits(self) -> None:
-        current = self._capacity_bytes(log_size=0)
+        current = self.capacity_bytes(log_size=0)
         if current >= self._largest_cached * _STALE_BELOW:
             self._largest_cached = max(self._largest_cached, current)
             return
@@ -149,12 +152,12 @@ class SegmentLimits:
         # Equal partitions would otherwise all roll in the same request.
         name = os.path.basename(active.directory)
         scale = 1 - _JITTER * crc32(name.encode()) / 2**32
-        size = self._capacity_bytes(log_size)
-        if config.retention_bytes >= 0:
+        size = self.capacity_bytes(log_size)
+        if config.retention_bytes >= 0 and not config.compact:
             size = min(size, self._retention_bytes(config.retention_bytes, log_size))
         size = max(int(size * scale), producer_ids * _BYTES_PER_PRODUCER_MIN)
         timestamp = _NEVER
-        if config.retention_ms >= 0:
+        if config.retention_ms >= 0 and not config.compact:
             span = max(config.retention_ms / self._parts(_RETENTION_PARTS), self._check_interval_ms)
             timestamp = _span_start(active, config.retention_ms) + int(span * scale)
         return Limit(size, timestamp)
@@ -164,7 +167,8 @@ class SegmentLimits:
         affordable = _SEGMENTS_PER_DIRECTORY / max(len(self._written), 1)
         return max(min(affordable, wanted), 1)
 
-    def _capacity_bytes(self, log_size: int) -> int:
+    def capacity_bytes(self, log_size: int) -> int:
+        """Return the capacity limit for the segments of a log that has ``log_size`` bytes."""
         # Under either policy, because operators switch to time_base when the disk is already full.
         size_when_full = log_size + self._headroom // max(len(self._written), 1)
         # A large log keeps all its parts, or one deletion could take a third of a busy topic.

@@ -22,6 +22,7 @@ from kavka.storage.memory_fs import MemoryFileSystem
 from kavka.storage.open_files import ROLLED_OPEN_MAX
 from tests.support.broker_process import until
 from tests.support.logs import append, batch, new_manager, read_values
+from tests.unit.storage.cleaner_support import put
 
 MB = 1_000_000
 MINUTE = 60_000
@@ -203,7 +204,8 @@ async def test_a_new_replica_gets_the_segments_of_its_leader() -> None:
         ("orders", {"segment_ms": 604_800_000}, Volume, 3),
         ("orders", {"segment_ms": 604_800_001}, Volume, 1),
         ("orders", {"segment_bytes": 1000 * MB}, Volume, 1),
-        ("orders", {"cleanup_policy": "compact,delete"}, Volume, 1),
+        ("orders", {"cleanup_policy": "compact"}, Volume, 1),
+        ("orders", {"cleanup_policy": "compact,delete", "segment_ms": 604_800_001}, Volume, 1),
         ("orders", {"preallocate": "true"}, Volume, 1),
         (SHARE_GROUP_STATE_TOPIC, {}, Volume, 1),
         ("orders", {}, MemoryFileSystem, 1),
@@ -219,7 +221,34 @@ async def test_some_logs_are_left_alone(topic, configs, fs, segments) -> None:
         assert len(log.segments) == segments
 
 
+@in_loop
+async def test_a_windowed_topic_does_not_roll_for_its_retention() -> None:
+    async with running() as storage:
+        log = storage.log(cleanup_policy="compact,delete", retention_bytes=MB)
+        for _ in range(3):
+            storage.write(log, MB // 2)
+            storage.wait(24 * HOUR)
+        assert len(log.segments) == 1
+
+
 # -- capacity ---------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+@in_loop
+async def test_time_base_takes_from_a_windowed_topic_and_its_neighbour_alike(is_compacted) -> None:
+    async with running(capacity_budget_bytes=50 * MB) as storage:
+        windows, orders = storage.log("windows", cleanup_policy="compact,delete"), storage.log()
+        for number in range(480):
+            put(windows, (b"%d" % number, bytes(50_000)), timestamp=storage.clock.wall_ms())
+            storage.write(orders, 50_000)
+            storage.wait(1000)
+        if is_compacted:
+            storage.logs.cleaner.wake()
+            await until(lambda: storage.logs.cleaned_to(windows.topic_partition))
+        await storage.set(capacity_budget_bytes=50 * MB, capacity_policy="time_base")
+        assert 0 < windows.log_start_offset < 480 / 5
+        assert 0 < orders.log_start_offset < 480 / 5
 
 
 @pytest.mark.parametrize("is_skewed", [False, True])
