@@ -75,6 +75,7 @@ SETTINGS: Final = frozenset(
 """Broker settings that restart the cleaner when they change, as in Kafka."""
 
 _SHORTEST_BACKOFF: Final = 0.02  # seconds; polling without a pause would stall the event loop
+_POSTPONED_BACKOFFS: Final = 4  # for which the logs that met a shortage are skipped
 _MAX_WORKER_CRASHES: Final = 3  # worker crashes on one log before it is marked uncleanable
 _HOLD_MS: Final = 7 * 86_400_000  # the longest that tombstones and markers wait for a copy
 
@@ -127,6 +128,8 @@ class LogCleaner:
         self._running: dict[TopicPartition, CleaningPass] = {}
         self._crashes: dict[TopicPartition, int] = {}
         self._rolled_at: dict[TopicPartition, float] = {}  # the last roll of an overdue segment
+        self._postponed: set[TopicPartition] = set()
+        self._postponed_until = -math.inf
         self._tasks: dict[int, asyncio.Task[None]] = {}
         self._changed: asyncio.Event | None = None  # ends the backoff
         self._stopping = False
@@ -171,6 +174,7 @@ class LogCleaner:
 
     def _settings_changed(self, names: frozenset[str]) -> None:
         if not self._stopping:
+            self._postponed.clear()  # their time was set by the old backoff
             self._interrupt()
             self._start_workers()
 
@@ -192,26 +196,38 @@ class LogCleaner:
         while self._should_run(number):
             changed = self._changed
             assert changed is not None
-            cleaned = await self._clean_one(thread)
+            may_have_work = await self._clean_one(thread)
             if self._should_run(number):
                 await self._check_retention()
-            if not cleaned and self._should_run(number):
+            if not may_have_work and self._should_run(number):
                 await thread.release()
-                backoff = self._config.get_int("log.cleaner.backoff.ms") / 1000
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(max(backoff, _SHORTEST_BACKOFF)):
+                    async with asyncio.timeout(self._backoff):
                         await changed.wait()
 
-    async def _clean_one(self, thread: "_WorkerThread") -> bool:
-        """Compact the log with the highest dirty ratio; return whether a log was compacted.
+    @property
+    def _backoff(self) -> float:
+        return max(self._config.get_int("log.cleaner.backoff.ms") / 1000, _SHORTEST_BACKOFF)
 
-        The result is False if no log needs cleaning, or if the cleaning failed or was aborted.
+    async def _clean_one(self, thread: "_WorkerThread") -> bool:
+        """Compact the log with the highest dirty ratio; return whether to go on without a backoff.
+
+        That is the case if a log was compacted or postponed.
         """
         chosen = await self._choose()
         if chosen is None:
             return False
-        begun = self.begin(*chosen, thread.worker())
+        is_cleaned = await self._clean(chosen, thread)
+        return is_cleaned or chosen.topic_partition in self._postponed
+
+    async def _clean(self, chosen: Log, thread: "_WorkerThread") -> bool:
+        """Run a cleaning pass over a log if it is still due; return whether the pass succeeded."""
+        found = await self._flushed_range(chosen)
+        if found is None or not found.is_due(_rules(chosen)):
+            return False
+        begun = self.begin(chosen, found, thread.worker())
         if begun is None:
+            self._postpone(chosen)
             return False
         loop = asyncio.get_running_loop()
 
@@ -231,19 +247,30 @@ class LogCleaner:
 
     # -- choosing a log -----------------------------------------------------------------------
 
-    async def _choose(self) -> tuple[Log, DirtyRange] | None:
+    async def _choose(self) -> Log | None:
         candidates = []
         async for each in iterate_timed([*self._logs], self._clock.monotonic):
             self._roll_if_overdue(each)
             if (found := self.dirty_range(each)) is not None:
                 candidates.append((each, found, _rules(each)))
         self.dirtiest = max((found.ratio for _, found, _ in candidates), default=0.0)
-        chosen = cleanable.filthiest(candidates)
-        if chosen is None or self._stopping:
-            return None
-        dirtiest = chosen[0]
-        found = await self._flushed_range(dirtiest)
-        return (dirtiest, found) if found and found.is_due(_rules(dirtiest)) else None
+        if self._clock.monotonic() >= self._postponed_until:
+            self._postponed.clear()
+        chosen = cleanable.filthiest(
+            (each, found, rules)
+            for each, found, rules in candidates
+            if each.topic_partition not in self._postponed
+        )
+        return None if chosen is None or self._stopping else chosen[0]
+
+    def _postpone(self, failed: Log) -> None:
+        """Skip a log that met a shortage, which as the dirtiest would be chosen again and again.
+
+        The postponed logs return together, some time after the last failure. With a time for each,
+        many of them could take turns at failing, and the other logs would still never be chosen.
+        """
+        self._postponed.add(failed.topic_partition)
+        self._postponed_until = self._clock.monotonic() + _POSTPONED_BACKOFFS * self._backoff
 
     async def _flushed_range(self, chosen: Log) -> DirtyRange | None:
         """Flush a log, and return the dirty range whose cleaning no power loss can invalidate.
@@ -255,6 +282,7 @@ class LogCleaner:
         stable_to, markers_end = chosen.last_stable_offset, chosen.high_watermark
         await self._logs.flush_and_checkpoint(chosen)
         if chosen.recovery_point < markers_end:  # the flush failed, or the log was truncated
+            self._postpone(chosen)
             return None
         # The log may have changed meanwhile, or another worker may have taken it.
         return self.dirty_range(chosen, stable_to)
@@ -404,6 +432,7 @@ class LogCleaner:
             return
         is_shortage = isinstance(error, OSError) and is_transient(error)
         if is_shortage or (isinstance(error, CleaningFailed) and error.transient):
+            self._postpone(ended.log)
             _warn_of_retry(topic_partition, error)
             return
         if isinstance(error, WorkerDied):
@@ -456,6 +485,7 @@ class LogCleaner:
         self._abort(topic_partition)
         self.uncleanable.pop(topic_partition, None)
         self._rolled_at.pop(topic_partition, None)
+        self._postponed.discard(topic_partition)
         self._crashes.pop(topic_partition, None)
 
     def _abort(self, topic_partition: TopicPartition) -> None:

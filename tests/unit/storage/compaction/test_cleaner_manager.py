@@ -1,5 +1,6 @@
 """The log cleaner inside a log manager: the events it reacts to, and the files it writes."""
 
+import errno
 from pathlib import Path
 
 import pytest
@@ -8,7 +9,7 @@ from kavka.config.topic import TopicConfig, resolve
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage import checkpoints
-from kavka.storage.fs import FileSystem
+from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate
@@ -300,5 +301,37 @@ def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
         moved = need(manager, A)
         assert moved.bounds.value == bounds == Bounds(clean_to=100)
         assert Path(moved.directory, "compaction-bounds").read_text() == "0 100\n"
+
+    disks.run(work)
+
+
+class CrampedDisk(FileSystem):
+    """A file system without room for the compaction of topic ``a``, where each try takes a second."""
+
+    def __init__(self, clock: ManualClock) -> None:
+        self.clock = clock
+        self.is_full = True
+
+    def open(self, path: str, **flags: bool) -> File:
+        is_new_segment = flags.get("create") and path.endswith(".cleaned")
+        if self.is_full and is_new_segment and Path(path).parent.name.startswith("a-"):
+            self.clock.advance(1)
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return super().open(path, **flags)
+
+
+@pytest.mark.parametrize("count", [1, 5])
+def test_logs_without_room_are_skipped_for_a_while(disks: Compacting, count: int) -> None:
+    fs = disks.fs = CrampedDisk(disks.clock)
+    cramped = [TopicPartition("a", index) for index in range(count)]
+
+    async def work(manager: LogManager) -> None:
+        for each in (*cramped, B):
+            fill(make(manager, disks, each))
+        await until(lambda: is_clean(manager, B))
+        assert not any(is_clean(manager, each) for each in cramped)
+        fs.is_full = False
+        disks.clock.advance(1)
+        await until(lambda: all(is_clean(manager, each) for each in cramped))
 
     disks.run(work)
