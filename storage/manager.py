@@ -30,7 +30,7 @@ from kavka.storage.checkpoints import (
     RECOVERY_POINTS,
 )
 from kavka.storage.compaction.cleaner import LogCleaner
-from kavka.storage.directories.departures import RemovedPartitions, rename_log
+from kavka.storage.directories.departures import RemovedPartitions, Renames
 from kavka.storage.directories.handover import finish_handovers
 from kavka.storage.directories.key_manager import KeyManager
 from kavka.storage.directories.loading import DiscoveredLog, load_all, reject_duplicates
@@ -119,6 +119,7 @@ class LogManager:
         self._flusher: Flusher | None = None
         self._remover: FileRemover | None = None
         self._removed = RemovedPartitions(self.directories)
+        self._renames = Renames(fs, self.directories)
         self.maintenance = LogMaintenance(self, config, clock, self.directories.checkpoint_all)
         self.truncated = TruncatedRecords(config, fs, clock)
         self.scrubber = Scrubber(config, fs, clock)
@@ -160,7 +161,7 @@ class LogManager:
         loop = asyncio.get_running_loop()
         disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
         self._flusher = Flusher(
-            loop, lambda of: disk_of(of.directory).flush_pool(syncs_writes=of.config.syncs_writes)
+            loop, lambda of: disk_of(of.directory).flush_pool(of.topic_partition.topic, of.config)
         )
         self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).deletions)
         await self.key_manager.open()
@@ -442,9 +443,8 @@ class LogManager:
         """Rename a log's directory to ``name`` and forget the log. Return the new path."""
         topic_partition = gone.topic_partition
         directory = self._directory_of[topic_partition]
-        target = os.path.join(directory.path, name)
         try:
-            rename_log(self._fs, gone, target)
+            target = self._renames.rename(gone, directory, os.path.join(directory.path, name))
         except OSError as error:
             self.directories.on_io_error(directory, error)
             raise storage_error(error, f"delete {topic_partition} in {directory.path}") from error

@@ -60,14 +60,14 @@ class ThreadPool:
         else:
             self._threads.append(thread)
 
-    def wait(self) -> None:
+    def wait(self, timeout: float | None = None) -> None:
         """Wait for the jobs submitted so far. Requires a single-thread pool. *Blocks.*"""
         assert self._limit == 1
         if not self._threads:  # no job has been submitted
             return
         done = Event()
         self.submit(done.set)
-        done.wait()
+        done.wait(timeout)
 
     def stop(self) -> None:
         """Finish the submitted jobs and stop the threads. *Blocks.*"""

@@ -1,4 +1,4 @@
-"""Removal of deleted or moved partitions from a log directory's checkpoint files.
+"""Removal of deleted or moved partitions from a log directory and its checkpoint files.
 
 While a checkpoint still lists such a partition, log recovery would apply its recovery point to a
 new partition with the same name.
@@ -7,10 +7,12 @@ new partition with the same name.
 import asyncio
 import errno
 import os
+from concurrent.futures import Future
 from functools import partial
 from typing import Final
 
 from kavka.protocol.topics import TopicPartition
+from kavka.storage.directories.disk import Disk
 from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.fs import FileSystem
@@ -18,6 +20,7 @@ from kavka.storage.log.log import Log
 from kavka.storage.names import REPLACED_SUFFIX
 
 _WRITE_SECONDS: Final = 0.5
+_OFFLINE_RENAME_SECONDS: Final = 0.5  # all clients wait, but only once for a disk that hangs
 
 
 def rename_log(fs: FileSystem, leaving: Log, target: str) -> None:
@@ -55,6 +58,66 @@ def replace_log(fs: FileSystem, original: Log, retired: str, copy: Log) -> None:
         fs.rename(copy.directory, original.directory)
         fs.sync_dir(home)
         fs.rename(aside, retired)
+
+
+class Renames:
+    """The renames that take logs out of use, without a hung disk blocking the event loop.
+
+    A log whose rename has not ended stays in place, and its deletion fails. The controller
+    therefore keeps its order, and no new topic can take the name and inherit the records.
+    """
+
+    def __init__(self, fs: FileSystem, directories: LogDirectories) -> None:
+        self._fs = fs
+        self._directories = directories
+        self._overdue: dict[Log, Future[str]] = {}  # the next attempt collects the result
+
+    def rename(self, leaving: Log, home: LogDirectory, target: str) -> str:
+        """Rename a log's directory, and return its new path. Raises OSError.
+
+        If an earlier attempt has ended since, the path is that attempt's ``target``.
+        """
+        disk = self._directories.disk_of(home.path)
+        if home.offline is not None:  # its disk is no longer watched
+            return self._rename_offline(leaving, disk, target)
+        if disk.is_stalled:
+            raise _no_response(leaving)
+        rename_log(self._fs, leaving, target)
+        return target
+
+    def _rename_offline(self, leaving: Log, disk: Disk, target: str) -> str:
+        if leaving not in self._overdue:
+            if self._is_hung(disk):
+                raise _no_response(leaving)
+            outcome: Future[str] = Future()
+            thread = disk.offline_renames.threads
+            try:
+                thread.submit(partial(self._run, leaving, target, outcome))
+            except RuntimeError as error:  # the system has no thread to spare
+                raise OSError(errno.EAGAIN, str(error), leaving.directory) from error
+            self._overdue[leaving] = outcome
+            thread.wait(_OFFLINE_RENAME_SECONDS)
+        if not self._overdue[leaving].done():
+            raise _no_response(leaving)
+        return self._overdue.pop(leaving).result()
+
+    def _is_hung(self, disk: Disk) -> bool:
+        running = (each for each, outcome in self._overdue.items() if not outcome.done())
+        return any(self._directories.disk_of(each.directory) is disk for each in running)
+
+    def _run(self, leaving: Log, target: str, outcome: Future[str]) -> None:
+        try:
+            rename_log(self._fs, leaving, target)
+            if (job := leaving.unsynced.running_job) is not None:
+                job.detach_directory()  # waits for its write, which the event loop must not do
+        except OSError as error:
+            outcome.set_exception(error)
+        else:
+            outcome.set_result(target)
+
+
+def _no_response(leaving: Log) -> OSError:
+    return OSError(errno.EAGAIN, "the disk does not respond", leaving.directory)
 
 
 class RemovedPartitions:

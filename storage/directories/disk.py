@@ -13,6 +13,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
+from kavka.config.topic import TopicConfig
+from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
 from kavka.storage.fs import FileSystem
@@ -112,16 +114,21 @@ class Disk:
         # time. The others can be large: they would only share its bandwidth, and look stalled.
         commit_threads = min(_COMMIT_THREADS, descriptor_budget() // _OPEN_SEGMENTS_PER_THREAD)
         self._commits = WatchedPool(workers("kavka-commit", commit_threads))
+        # Every group and transaction depends on these, so no other topic's flushes may delay them.
+        self._internal = WatchedPool(workers("kavka-internal", commit_threads))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
         self.savepoints = WatchedPool(workers("kavka-savepoint", 1))
+        self.offline_renames = WatchedPool(workers("kavka-rename", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
         self._pools = (
             self.ordered,
             self.deletions,
             self.flushes,
             self._commits,
+            self._internal,
             self.reads,
             self.savepoints,
+            self.offline_renames,
             self._small_syncs,
         )
         self.is_stalled = False
@@ -136,9 +143,15 @@ class Disk:
         for pool in self._pools:
             pool.threads.stop()
 
-    def flush_pool(self, *, syncs_writes: bool) -> WatchedPool:
-        """Return the threads that flush a log with or without synchronous flush."""
-        return self._commits if syncs_writes and self._fs.is_persistent else self.flushes
+    def flush_pool(self, topic: str, config: TopicConfig) -> WatchedPool:
+        """Return the threads that flush the logs of a topic."""
+        if not self._fs.is_persistent:
+            return self.flushes
+        if topic in INTERNAL_TOPICS:
+            return self._internal
+        # A dead letter has the sync flag, whatever its topic's flush settings are.
+        writes_wait = config.syncs_writes or config.errors_deadletterqueue_group_enable
+        return self._commits if writes_wait else self.flushes
 
     def note_removal(self) -> None:
         """Record that a partition's directory was renamed in order to remove it."""
@@ -179,7 +192,8 @@ class Disk:
         for pool in self._pools:
             pool.checks += 1
         limit = timeout_seconds / CHECK_SECONDS
-        longest = max(pool.longest_running for pool in (self.flushes, self._commits, self.reads))
+        flushes_and_reads = (self.flushes, self._commits, self._internal, self.reads)
+        longest = max(pool.longest_running for pool in flushes_and_reads)
         self.is_stalled = (
             self._small_syncs.longest_pending > limit or longest > _TIMEOUTS_PER_JOB * limit
         )

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import KafkaError
+from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import (
@@ -348,6 +349,9 @@ def sync_together(fs: FileSystem, volume: str, jobs: Collection[FlushJob]) -> OS
 
 class FlushableLog(Protocol):
     """The part of a log that the flusher uses."""
+
+    @property
+    def topic_partition(self) -> TopicPartition: ...
 
     @property
     def directory(self) -> str: ...

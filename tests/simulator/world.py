@@ -341,7 +341,7 @@ class SimWorkers:
             self._jobs.remove(job)
             job()
 
-    def wait(self) -> None:
+    def wait(self, timeout: float | None = None) -> None:
         while self._jobs:
             self._jobs.pop(0)()
 

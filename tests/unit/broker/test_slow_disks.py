@@ -15,7 +15,9 @@ import pytest
 from kavka.broker.produce.cold_tails import PERIOD_MS
 from kavka.broker.server import Server
 from kavka.config.broker import BrokerConfig
+from kavka.config.topic import resolve
 from kavka.management.forwarding import BrokerPool
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k19_create_topics import (
@@ -25,10 +27,12 @@ from kavka.protocol.messages.k19_create_topics import (
 )
 from kavka.protocol.messages.k20_delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from kavka.protocol.records.batch import Record, build_batch
+from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.runtime import platform
 from kavka.storage.fs import Buffer, File, FileSystem
 from kavka.storage.log.flush import FlushJob
 from tests.support.broker_process import wait_for
+from tests.support.logs import append
 from tests.support.wire import WireClient, fetch_request, produce_request
 
 PATIENCE = 20.0
@@ -222,6 +226,74 @@ def test_a_hung_offline_disk_delays_only_one_deletion(tmp_path: Path) -> None:
         assert synced.is_set()
 
     with_broker(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("is_offline", [True, False], ids=["offline", "stalled"])
+def test_a_deletion_on_a_hung_disk_fails_until_the_disk_responds(tmp_path, is_offline) -> None:
+    async def scenario(server: Server, fs: SlowDisk) -> None:
+        def rename(source: str, target: str) -> None:
+            renames.append(source)
+            fs.released.wait(PATIENCE)
+            FileSystem.rename(fs, source, target)
+
+        logs, renames = server.broker.logs, []
+        partitions = [TopicPartition("t", index) for index in range(3)]
+        for each in partitions:
+            append(logs.get_or_create(each, resolve({}, server.broker.config)), b"old")
+        home = logs.directory_of(partitions[0])
+        doomed = [each.topic_partition for each in home.logs]
+        disk = logs.directories.disk_of(home.path)
+        logs.directories._watching.cancel()
+        if is_offline:
+            logs.directories.failed(home, OSError(errno.EIO, "the disk has failed"))
+            await disk.ordered.run(lambda: None)
+        else:
+            disk.is_stalled = True
+        fs.rename = rename
+        for each in doomed * 2:
+            with pytest.raises(KafkaError) as caught:
+                logs.delete(each)
+            assert caught.value.code is ErrorCode.KAFKA_STORAGE_ERROR
+            assert logs.get(each) is not None, "a new topic must not find the name free"
+
+        fs.released.set()
+        disk.is_stalled = False
+        await disk.offline_renames.run(lambda: None)
+        assert all(map(logs.delete, doomed))
+        assert len(renames) == len(doomed) == 2
+        assert not any(Path(home.partition_path(each)).exists() for each in doomed)
+
+    with_broker(tmp_path, scenario)
+
+
+@pytest.mark.parametrize(
+    ("topic", "configs", "hung_configs"),
+    [
+        *((topic, {}, {}) for topic in sorted(INTERNAL_TOPICS)),
+        *((topic, {}, {"flush.messages": "1"}) for topic in sorted(INTERNAL_TOPICS)),
+        ("letters", {"errors.deadletterqueue.group.enable": "true"}, {}),
+    ],
+)
+def test_a_coordinator_does_not_wait_for_other_flushes(
+    tmp_path: Path, topic: str, configs: dict[str, str], hung_configs: dict[str, str]
+) -> None:
+    async def scenario(server: Server, fs: SlowDisk) -> None:
+        def written(name: str, index: int, overrides: dict[str, str]):
+            config = resolve(overrides, server.broker.config)
+            log = logs.get_or_create(TopicPartition(name, index), config)
+            append(log, b"x")
+            return log
+
+        logs = server.broker.logs
+        nightly = [written("nightly", index, hung_configs) for index in range(20)]
+        own = written(topic, 0, configs)
+        fs.hung = f"{tmp_path}/nightly"
+        for each in nightly:
+            each.roll()
+        await asyncio.wait_for(logs.flush(own), PATIENCE)
+        assert own.recovery_point == 1
+
+    with_broker(tmp_path, scenario, {"log.dirs": str(tmp_path)})
 
 
 def test_a_long_flush_counts_as_a_stall_only_much_later_than_a_probe(tmp_path: Path) -> None:
