@@ -160,9 +160,7 @@ class LogManager:
     async def _start(self, topic_config: TopicConfigs, topic_ids: Mapping[str, bytes]) -> None:
         loop = asyncio.get_running_loop()
         disk_of = lru_cache(1024)(self.directories.disk_of)  # every synchronous flush asks
-        self._flusher = Flusher(
-            loop, lambda of: disk_of(of.directory).flush_pool(of.topic_partition.topic, of.config)
-        )
+        self._flusher = Flusher(loop, lambda of: disk_of(of.directory).flush_pool(of))
         self._remover = FileRemover(self._fs, loop, lambda path: disk_of(path).deletions)
         await self.key_manager.open()
         began = self._clock.monotonic()

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeVar
 
-from kavka.config.topic import TopicConfig
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.flush import FlushableLog
 from kavka.storage.open_files import descriptor_budget
 
 T = TypeVar("T")
@@ -114,18 +114,19 @@ class Disk:
         # time. The others can be large: they would only share its bandwidth, and look stalled.
         commit_threads = min(_COMMIT_THREADS, descriptor_budget() // _OPEN_SEGMENTS_PER_THREAD)
         self._commits = WatchedPool(workers("kavka-commit", commit_threads))
+        # Synchronous flushes after a roll take several syncs, and can come by the thousand.
+        self._rolled_commits = WatchedPool(workers("kavka-roll", commit_threads))
         # Every group and transaction depends on these, so no other topic's flushes may delay them.
         self._internal = WatchedPool(workers("kavka-internal", commit_threads))
         self.reads = WatchedPool(workers("kavka-read", _THREADS))
         self.savepoints = WatchedPool(workers("kavka-savepoint", 1))
         self.offline_renames = WatchedPool(workers("kavka-rename", 1))
         self._small_syncs = WatchedPool(workers("kavka-probe", 1))
+        self._flush_pools = (self.flushes, self._commits, self._rolled_commits, self._internal)
         self._pools = (
             self.ordered,
             self.deletions,
-            self.flushes,
-            self._commits,
-            self._internal,
+            *self._flush_pools,
             self.reads,
             self.savepoints,
             self.offline_renames,
@@ -143,15 +144,17 @@ class Disk:
         for pool in self._pools:
             pool.threads.stop()
 
-    def flush_pool(self, topic: str, config: TopicConfig) -> WatchedPool:
-        """Return the threads that flush the logs of a topic."""
+    def flush_pool(self, log: FlushableLog) -> WatchedPool:
+        """Return the threads for a log's next flush."""
         if not self._fs.is_persistent:
             return self.flushes
-        if topic in INTERNAL_TOPICS:
+        if log.topic_partition.topic in INTERNAL_TOPICS:
             return self._internal
         # A dead letter has the sync flag, whatever its topic's flush settings are.
-        writes_wait = config.syncs_writes or config.errors_deadletterqueue_group_enable
-        return self._commits if writes_wait else self.flushes
+        writes_wait = log.config.syncs_writes or log.config.errors_deadletterqueue_group_enable
+        if not writes_wait:
+            return self.flushes
+        return self._rolled_commits if log.has_unflushed_roll else self._commits
 
     def note_removal(self) -> None:
         """Record that a partition's directory was renamed in order to remove it."""
@@ -192,8 +195,7 @@ class Disk:
         for pool in self._pools:
             pool.checks += 1
         limit = timeout_seconds / CHECK_SECONDS
-        flushes_and_reads = (self.flushes, self._commits, self._internal, self.reads)
-        longest = max(pool.longest_running for pool in flushes_and_reads)
+        longest = max(pool.longest_running for pool in (*self._flush_pools, self.reads))
         self.is_stalled = (
             self._small_syncs.longest_pending > limit or longest > _TIMEOUTS_PER_JOB * limit
         )

@@ -363,6 +363,9 @@ class FlushableLog(Protocol):
     def offline(self) -> str | None:
         """The reason why the log is offline, or None."""
 
+    @property
+    def has_unflushed_roll(self) -> bool: ...
+
     def begin_flush(self) -> FlushJob:
         """Return the job that flushes the log. Raises KafkaError if it cannot be created."""
 

@@ -696,6 +696,11 @@ class Log:
 
     # -- flushing and closing ---------------------------------------------------------------
 
+    @property
+    def has_unflushed_roll(self) -> bool:
+        """Whether the next flush also completes a rolled segment, which takes several syncs."""
+        return self.unsynced.has_full_segments
+
     def begin_flush(self) -> FlushJob:
         """Return the job that makes all records written so far durable.
 

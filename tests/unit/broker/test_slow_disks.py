@@ -272,9 +272,10 @@ def test_a_deletion_on_a_hung_disk_fails_until_the_disk_responds(tmp_path, is_of
         *((topic, {}, {}) for topic in sorted(INTERNAL_TOPICS)),
         *((topic, {}, {"flush.messages": "1"}) for topic in sorted(INTERNAL_TOPICS)),
         ("letters", {"errors.deadletterqueue.group.enable": "true"}, {}),
+        ("ledger", {"flush.messages": "1"}, {"flush.messages": "1"}),
     ],
 )
-def test_a_coordinator_does_not_wait_for_other_flushes(
+def test_a_commit_does_not_wait_for_the_rolls_of_other_logs(
     tmp_path: Path, topic: str, configs: dict[str, str], hung_configs: dict[str, str]
 ) -> None:
     async def scenario(server: Server, fs: SlowDisk) -> None:

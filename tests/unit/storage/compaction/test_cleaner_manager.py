@@ -306,7 +306,7 @@ def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
 
 
 class CrampedDisk(FileSystem):
-    """A file system without room for the compaction of topic ``a``, where each try takes a second."""
+    """A disk without room to compact topic ``a``, on which each attempt takes a second."""
 
     def __init__(self, clock: ManualClock) -> None:
         self.clock = clock
