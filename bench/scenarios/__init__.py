@@ -25,6 +25,7 @@ SCENARIOS: Final = {
     "large_state": 1.5,
     "state_growth": 15,
     "aged": 12,
+    "slow_disk": 30,
     "tls": 1,
     "encryption": 0.5,
     "managed": 1,
