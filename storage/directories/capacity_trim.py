@@ -143,10 +143,13 @@ class Trimmer:
         if lists is None:
             return False
         lists[_SELF] = await self._list(own, most)
+        deletable = sum(each.deletable_bytes for each in lists.values())
         await self._measure()
+        if gauge.full and not can_help(gauge, deletable, rules):
+            await self._flush_rolled(own)  # before producers are rejected for what that frees
+            await self._measure()
         if not gauge.full:
             return False
-        deletable = sum(each.deletable_bytes for each in lists.values())
         would_help = can_help(gauge, deletable, rules)
         chosen = _oldest_tenth(lists, most) if would_help else {}
         gauge.awaits_commit = would_help and not chosen
@@ -218,13 +221,14 @@ class Trimmer:
             for each in directory.logs
         ]
 
+    async def _flush_rolled(self, logs: list[Log]) -> None:
+        """Flush the logs that have just rolled, which frees their preallocated space."""
+        rolled = [each for each in logs if each.has_unflushed_roll]
+        await asyncio.gather(*map(self._logs.flush, rolled))
+
     async def _list(self, logs: list[Log], size: int) -> TrimVolumeResponse:
         """Free the space that holds no records, and list the oldest ``size`` bytes of ``logs``."""
-        # A flush trims rolled segments. Without ``preallocate`` that frees little, and waiting for
-        # the flushes of all rolls would let the volume run full.
-        preallocated = [each for each in logs if each.config.preallocate]
-        untrimmed = [each for each in preallocated if each.unsynced.has_full_segments]
-        await asyncio.gather(*map(self._logs.flush, untrimmed))
+        await self._flush_rolled(_worth_flushing(logs))
         await self.remove_deleted()
         found = TrimVolumeResponse()
         if not logs:
@@ -326,6 +330,17 @@ class Trimmer:
         for path in sorted(set(map(os.path.dirname, partitions))):
             thread = self._logs.directories.disk_of(path).deletions  # runs its jobs in order
             await thread.run(partial(note_trim, self._fs, path, now_ms))
+
+
+def _worth_flushing(logs: list[Log]) -> list[Log]:
+    """Return the logs whose flushes free enough space to wait for them before a deletion.
+
+    On a slow disk, the volume would run full while a deletion waited for the flushes of all rolls.
+    """
+    untrimmed = sum(each.unsynced.untrimmed_bytes for each in logs)
+    if untrimmed > sum(each.size for each in logs):
+        return logs
+    return [each for each in logs if each.config.preallocate]
 
 
 def _prepare(each: Log, listed: list[OldSegment]) -> bool:

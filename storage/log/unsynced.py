@@ -109,6 +109,11 @@ class UnsyncedState:
         """Whether any rolled segment still needs its file trimmed and its indexes written."""
         return bool(self._full)
 
+    @property
+    def untrimmed_bytes(self) -> int:
+        """The preallocated space of rolled segments, which the next flush frees."""
+        return sum(max(each.reserved - each.size, 0) for each in self._full)
+
     # -- flushes ------------------------------------------------------------------------------
 
     def begin(

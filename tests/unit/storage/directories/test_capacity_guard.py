@@ -477,3 +477,22 @@ def test_time_base_deletes_from_several_logs_in_one_iteration(tmp_path: Path) ->
         assert seen[0] == 10
 
     run(tmp_path, test, capacity_policy="time_base")
+
+
+@pytest.mark.parametrize(("size", "needs_deletion"), [(10_000, False), (100_000, True)])
+def test_time_base_does_not_count_space_that_a_flush_frees(tmp_path, size, needs_deletion) -> None:
+    async def test(world: World) -> None:
+        log = world.log("orders")
+        log.on_rolled = lambda _: None  # as if the flushes of its rolls were far behind
+        for _ in range(100):
+            world.append(log, size)
+            log.roll()
+        unused = world.in_files("disk0") - log.size
+        # Either the flush alone is enough, or neither it nor a deletion alone would be.
+        spare = unused // 2 if needs_deletion else unused + log.size // 2
+        world.fs.others["disk0"] = TOTAL * 95 // 100 - spare
+        await world.guard.check()
+        assert not world.guard.rejection_reasons()
+        assert bool(log.log_start_offset) == needs_deletion
+
+    run(tmp_path, test, capacity_policy="time_base")
