@@ -132,18 +132,14 @@ class FailedReplicas:
         await self._send(batch)
 
     def retry_deletion(
-        self, broker_id: int, response: StopReplicaResponse, resume: Callable[[], Awaitable[None]]
+        self, response: StopReplicaResponse, resume: Callable[[], Awaitable[None]]
     ) -> None:
-        """Schedule a retry of topic deletion if StopReplica failed with a storage error.
+        """Schedule a call of ``resume`` if StopReplica failed with a storage error.
 
-        The retry calls ``resume``. Replicas that an earlier storage error has already taken offline
-        do not trigger a retry.
+        That includes offline replicas, whose disk may only be slow.
         """
         if self._deletion_is_scheduled or not any(
-            each.error_code == ErrorCode.KAFKA_STORAGE_ERROR
-            and (broker_id, TopicPartition(each.topic_name, each.partition_index))
-            not in self._cluster.failed
-            for each in response.partition_errors
+            each.error_code == ErrorCode.KAFKA_STORAGE_ERROR for each in response.partition_errors
         ):
             return
 

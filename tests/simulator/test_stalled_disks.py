@@ -1,6 +1,7 @@
 """Brokers whose event loop runs while the threads that wait for the disk hang."""
 
 import asyncio
+import errno
 from collections.abc import Callable
 from functools import partial
 
@@ -146,3 +147,28 @@ def test_a_deletion_ends_although_every_sync_misses_the_deadline(start) -> None:
     cluster.delay = 5
     cluster.write(znodes.delete_topic_path("t"))
     cluster.wait(lambda: not cluster.has_topic("t"))
+
+
+@pytest.mark.parametrize("is_reassigned", [False, True], ids=["deleted", "reassigned"])
+@pytest.mark.parametrize("is_offline", [False, True], ids=["stalled", "offline"])
+def test_a_failed_deletion_ends_when_the_disk_responds(start, is_offline, is_reassigned) -> None:
+    cluster = start(log_dirs="/data,/more", log_flush_interval_messages="1")
+    victim = max({2, 3} - {cluster.controller()})
+    node = cluster.nodes[victim]
+    logs = node.process.broker.logs
+    home = logs.directory_of(TP)
+    disk = logs.directories.disk_of(home.path)
+    cluster.stalled = {victim}
+    if is_offline:
+        node.process.stop = node.process.loop.create_future  # postpones the operator's restart
+        node.process.loop.call_soon(logs.directories.failed, home, OSError(errno.EIO, "failed"))
+    cluster.produce(b"second")
+    cluster.wait(lambda: victim not in cluster.isr() and (is_offline or disk.is_stalled), 60)
+    if is_reassigned:
+        cluster.zookeeper.reassign({TP: sorted({1, 2, 3} - {victim})})
+    else:
+        cluster.write(znodes.delete_topic_path("t"))
+    cluster.pass_time(15)
+    assert node.log(TP) is not None and cluster.has_topic("t")
+    cluster.stalled = set()
+    cluster.wait(lambda: node.log(TP) is None and cluster.has_topic("t") == is_reassigned)
