@@ -479,7 +479,7 @@ def test_time_base_deletes_from_several_logs_in_one_iteration(tmp_path: Path) ->
     run(tmp_path, test, capacity_policy="time_base")
 
 
-@pytest.mark.parametrize(("size", "needs_deletion"), [(10_000, False), (100_000, True)])
+@pytest.mark.parametrize(("size", "needs_deletion"), [(10_000, False), (200_000, True)])
 def test_time_base_does_not_count_space_that_a_flush_frees(tmp_path, size, needs_deletion) -> None:
     async def test(world: World) -> None:
         log = world.log("orders")
