@@ -185,7 +185,12 @@ class Trimmer:
         volumes = await self._full_volumes(rules)
         if request.volume not in volumes.values():
             return TrimVolumeResponse()  # a listing would skip file.delete.delay.ms in vain
-        return await self._list(self._logs_on(request.volume, volumes), request.list_bytes)
+        own = self._logs_on(request.volume, volumes)
+        found = await self._list(own, request.list_bytes)
+        gauge = next(self._gauges[path] for path in volumes if volumes[path] == request.volume)
+        if not can_help(gauge, found.deletable_bytes, rules):
+            await self._flush_rolled(own)  # the neighbour may be about to reject producers
+        return found
 
     async def remove_deleted(self) -> None:
         """Remove the files that wait for ``file.delete.delay.ms``, and wait until they are gone."""

@@ -49,6 +49,18 @@ class VolumeWithQuotas(Volume):
         return DiskSpace(100 * UNIT, (100 - used) * UNIT)
 
 
+class VolumeOfBytes(Volume):
+    """A volume that also counts the preallocated space of segments."""
+
+    def in_files(self):
+        return sum(each.stat().st_size for each in self.root.glob("*/*/*.log*"))
+
+    def disk_space(self, path):
+        if not path.endswith(("old", "new")):  # a segment's check before preallocating
+            return DiskSpace(100 * UNIT, 100 * UNIT)
+        return DiskSpace(100 * UNIT, int((100 - self.other_files) * UNIT) - self.in_files())
+
+
 class Sibling:
     """The other broker, as the only neighbour."""
 
@@ -64,7 +76,7 @@ class Sibling:
         return {n: await self.guard.trimmer.serve(requests[n], self.guard.rules) for n in requests}
 
 
-async def start_broker(stack, volume, name, timestamp, settings):
+async def start_broker(stack, volume, name, timestamp, settings, segments=SEGMENTS):
     config = BrokerConfig(
         {
             "log.dirs": str(volume.root / name),
@@ -80,7 +92,7 @@ async def start_broker(stack, volume, name, timestamp, settings):
     await logs.start(lambda _: resolve({}, config))
     stack.push_async_callback(logs.stop)
     log = logs.get_or_create(TopicPartition(name, 0), resolve({}, config))
-    for number in range(SEGMENTS):
+    for number in range(segments):
         append(log, bytes(UNIT), timestamp=timestamp + 2 * number)
     log.advance_high_watermark(log.log_end_offset)
     sibling = Sibling()
@@ -186,5 +198,28 @@ def test_records_written_during_a_trim_do_not_go_before_older_ones(tmp_path):
             await new.check()
             assert volume.disk_space("").free > 50 * UNIT
             assert new.deleted_segments == 0
+
+    asyncio.run(run())
+
+
+def test_space_that_a_neighbour_frees_by_a_flush_gets_no_producer_rejected(tmp_path):
+    async def run():
+        volume = VolumeOfBytes(tmp_path)
+        async with AsyncExitStack() as stack:
+            old, _ = await start_broker(stack, volume, "old", 1000, {}, segments=0)
+            new, of_new = await start_broker(stack, volume, "new", 1000, {}, segments=0)
+            of_new.guard = old
+            (log,) = old._logs
+            log.on_rolled = lambda _: None  # as if the flushes of its rolls were far behind
+            for _ in range(10):
+                append(log, bytes(200_000))
+                log.roll()
+            log.advance_high_watermark(log.log_end_offset)
+            unused = volume.in_files() - log.size
+            assert 0 < unused < log.size, "more would be flushed before any deletion"
+            volume.other_files = 95 - unused / 2 / UNIT  # only a flush and a deletion together help
+            await new.check()
+            assert not new.rejection_reasons()
+            assert old.deleted_segments
 
     asyncio.run(run())
