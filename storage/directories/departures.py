@@ -87,8 +87,7 @@ class Renames:
 
     def _rename_offline(self, leaving: Log, disk: Disk, target: str) -> str:
         if leaving not in self._overdue:
-            if self._is_hung(disk):
-                raise _no_response(leaving)
+            was_hung = self._is_hung(disk)
             outcome: Future[str] = Future()
             thread = disk.offline_renames.threads
             try:
@@ -96,7 +95,8 @@ class Renames:
             except RuntimeError as error:  # the system has no thread to spare
                 raise OSError(errno.EAGAIN, str(error), leaving.directory) from error
             self._overdue[leaving] = outcome
-            thread.wait(_OFFLINE_RENAME_SECONDS)
+            if not was_hung:
+                thread.wait(_OFFLINE_RENAME_SECONDS)
         if not self._overdue[leaving].done():
             raise _no_response(leaving)
         return self._overdue.pop(leaving).result()

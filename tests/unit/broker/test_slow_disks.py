@@ -259,6 +259,8 @@ def test_a_deletion_on_a_hung_disk_fails_until_the_disk_responds(tmp_path, is_of
         fs.released.set()
         disk.is_stalled = False
         await disk.offline_renames.run(lambda: None)
+        if is_offline:
+            assert len(renames) == 2, "on a slow disk, each retry would delete only one log"
         assert all(map(logs.delete, doomed))
         assert len(renames) == len(doomed) == 2
         assert not any(Path(home.partition_path(each)).exists() for each in doomed)
