@@ -179,12 +179,14 @@ def test_a_leader_resigns_when_its_isr_write_meets_a_successor(target):
 
 def test_a_leader_that_stays_the_leader_fails_no_write():
     site, operator = start()
-    site.spawn(operator.move("AB"))
+    first_move = site.outside.start(operator.move("AB"))
     step_until(site, lambda: site.zookeeper.state(TP).leader_epoch > 0)
     site.kill(site.node("C"))  # its successor sends the later epoch as metadata first
     partition = site.node("A").partition(TP)
     step_until(site, lambda: partition.leader_epoch > 0 or not partition.is_leader)
     assert partition.is_leader
+    while not first_move.done():  # its retry would undo the second move
+        assert write(site) is ErrorCode.NONE
     site.spawn(operator.move("AD"))
     while site.assignment() != ["AD"]:
         assert write(site) is ErrorCode.NONE
