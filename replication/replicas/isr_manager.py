@@ -174,7 +174,9 @@ class IsrManager:
         del self._writes[partition]
         outcome = write.result()
         if outcome.partition_epoch is not None:
-            partition.isr_written(change, outcome.partition_epoch)
+            is_current = partition.isr_written(change, outcome.partition_epoch)
+            if is_current and outcome.is_inferred:  # a wiped follower leaves by the same change
+                partition.isr_replaced()
             for broker_id in partition.remotes:  # one may have sent its last fetch meanwhile
                 self._remove_if_incomplete(partition, broker_id)
         else:

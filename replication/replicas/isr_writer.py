@@ -53,6 +53,8 @@ class IsrWriteResult(NamedTuple):
 
     partition_epoch: int | None
     found: StoredState | None = None
+    is_inferred: bool = False
+    """Whether the success was read from the store, where another writer may have made it."""
 
 
 class IsrWriter(Protocol):
@@ -168,7 +170,7 @@ class StoreIsrWriter:
             log.error("Failed to write an ISR change error=%s", error)
             return IsrWriteResult(None)
         if state == expected and stat.version == before + 1:
-            return IsrWriteResult(stat.version)
+            return IsrWriteResult(stat.version, is_inferred=True)
         found = StoredState(
             state.leader, state.leader_epoch, state.isr, stat.version, state.eligible
         )

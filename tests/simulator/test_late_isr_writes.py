@@ -113,8 +113,12 @@ def test_late_fetches_of_the_earlier_process_admit_no_replica(fetches, delay):
     cluster.wait(lambda: cluster.log(2).log_end_offset == RECORDS)
 
 
-@pytest.mark.parametrize("dropped", [2, 3], ids=["the wiped follower", "another follower"])
-def test_a_late_fetch_admits_no_replica_if_the_leader_has_just_dropped(dropped):
+@pytest.mark.parametrize(
+    ("dropped", "is_leader_first"),
+    [(2, True), (2, False), (3, True)],
+    ids=["the wiped follower", "the wiped follower, which has left", "another follower"],
+)
+def test_a_late_fetch_admits_no_replica_if_the_leader_has_just_dropped(dropped, is_leader_first):
     cluster = without_broker_2()
     leader, follower, controller = cluster.nodes.values()
     if dropped == 2:
@@ -134,7 +138,11 @@ def test_a_late_fetch_admits_no_replica_if_the_leader_has_just_dropped(dropped):
     cluster.network.cut(1, 2)
     follower.start()
     cluster.wait(lambda: follower.process and follower.process.store)
-    on_state_write(follower.process.store, lagging.catch_up)
+    if is_leader_first:
+        on_state_write(follower.process.store, lagging.catch_up)
+    else:
+        cluster.wait(lambda: 2 not in cluster.isr(), 120)
+        lagging.catch_up()
     cluster.wait(lambda: not lagging.waiting, 120)
     pass_time(cluster, 0.5)
     assert dropped not in cluster.isr()
