@@ -185,8 +185,9 @@ class InstanceRuntime:
         if instance.zookeeper is not None:
             try:
                 await self._processes.start(self._programs(instance)[0])
-            except StartFailed:
-                if ports.is_free(instance.zookeeper, LOOPBACK):
+            except StartFailed as error:
+                is_serving = isinstance(error.__cause__, OSError)  # but a sync has failed
+                if is_serving or ports.is_free(instance.zookeeper, LOOPBACK):
                     raise
                 # ZooKeeper exits without reporting the conflict
                 raise _taken(instance.zookeeper) from None
