@@ -6,6 +6,7 @@ every retry and the replica stays offline.
 """
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from typing import Final
 
@@ -24,6 +25,7 @@ logger = get_logger("kavka.controller")
 _RETRY_S: Final = 2.0
 _RETRY_S_PER_REPLICA: Final = 0.01  # a dead disk with thousands of them is retried less often
 _DELETION_RETRY_S: Final = 10.0
+_DELETION_RETRY_S_MAX: Final = 300.0
 
 
 class FailedReplicas:
@@ -44,6 +46,8 @@ class FailedReplicas:
         self._send = send
         self._retrying: set[int] = set()  # brokers with a scheduled retry
         self._deletion_is_scheduled = False
+        self._deletion_delay = 0.0
+        self._deletion_retried_at = -math.inf
 
     async def update(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
@@ -136,19 +140,26 @@ class FailedReplicas:
     ) -> None:
         """Schedule a call of ``resume`` if StopReplica failed with a storage error.
 
-        That includes offline replicas, whose disk may only be slow.
+        That includes offline replicas, whose disk may only be slow. It may also be dead, so the
+        delay doubles while the retries fail.
         """
         if self._deletion_is_scheduled or not any(
             each.error_code == ErrorCode.KAFKA_STORAGE_ERROR for each in response.partition_errors
         ):
             return
 
+        loop = asyncio.get_running_loop()
+
         async def retry() -> None:
             self._deletion_is_scheduled = False
+            self._deletion_retried_at = loop.time()
             await resume()
 
+        has_retry_failed = loop.time() - self._deletion_retried_at < self._deletion_delay
+        doubled = min(2 * self._deletion_delay, _DELETION_RETRY_S_MAX)
+        self._deletion_delay = doubled if has_retry_failed else _DELETION_RETRY_S
         self._deletion_is_scheduled = True
-        asyncio.get_running_loop().call_later(_DELETION_RETRY_S, self._controller.enqueue, retry)
+        loop.call_later(self._deletion_delay, self._controller.enqueue, retry)
 
     def _in_use(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         return [tp for tp in partitions if tp.topic not in self._cluster.deleting]

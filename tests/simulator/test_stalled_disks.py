@@ -12,6 +12,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.store.base import Create
 from kavka.replication.znodes import TopicNode
+from kavka.storage.directories.departures import Renames
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.world import Loop, SimWorkers
 
@@ -172,3 +173,22 @@ def test_a_failed_deletion_ends_when_the_disk_responds(start, is_offline, is_rea
     assert node.log(TP) is not None and cluster.has_topic("t")
     cluster.stalled = set()
     cluster.wait(lambda: node.log(TP) is None and cluster.has_topic("t") == is_reassigned)
+
+
+def test_a_deletion_on_a_dead_disk_is_retried_less_and_less_often(start, monkeypatch) -> None:
+    cluster = start(log_dirs="/data,/more")
+    node = cluster.nodes[max({2, 3} - {cluster.controller()})]
+    logs, attempts = node.process.broker.logs, []
+
+    def fail(*_):
+        attempts.append(cluster.world.now)
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    node.process.stop = node.process.loop.create_future  # postpones the operator's restart
+    failure = OSError(errno.EIO, "failed")
+    node.process.loop.call_soon(logs.directories.failed, logs.directory_of(TP), failure)
+    monkeypatch.setattr(Renames, "_rename_offline", fail)
+    cluster.wait(lambda: len(cluster.isr()) == 2, 60)
+    cluster.write(znodes.delete_topic_path("t"))
+    cluster.pass_time(160)
+    assert 3 <= len(attempts) <= 6
