@@ -495,7 +495,7 @@ class EventHandlers:
         if self._has_gone(broker_id, request):
             return  # it may return with a restored disk, so it will be asked again
         cleared = await self.deletion.replicas_stopped(broker_id, request, response)
-        self._failed.retry_deletion(response, self.deletion.resume)
+        self._failed.retry_deletion(broker_id, response, self.deletion.resume)
         waiting = self._in_use(
             tp
             for _, tp in cleared

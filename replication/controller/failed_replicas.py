@@ -25,7 +25,34 @@ logger = get_logger("kavka.controller")
 _RETRY_S: Final = 2.0
 _RETRY_S_PER_REPLICA: Final = 0.01  # a dead disk with thousands of them is retried less often
 _DELETION_RETRY_S: Final = 10.0
-_DELETION_RETRY_S_MAX: Final = 300.0
+_OFFLINE_DELETION_RETRY_S_MAX: Final = 300.0
+
+
+class _DeletionRetry:
+    """The timer of failed deletions. Its delay doubles up to ``longest`` while retries fail."""
+
+    def __init__(self, controller: ActiveController, longest: float) -> None:
+        self._controller = controller
+        self._longest = longest
+        self._is_scheduled = False
+        self._delay = 0.0
+        self._retried_at = -math.inf
+
+    def schedule(self, resume: Callable[[], Awaitable[None]]) -> None:
+        """Call ``resume`` as an event of the controller, unless a call is already scheduled."""
+        if self._is_scheduled:
+            return
+        loop = asyncio.get_running_loop()
+
+        async def retry() -> None:
+            self._is_scheduled = False
+            self._retried_at = loop.time()
+            await resume()
+
+        has_retry_failed = loop.time() - self._retried_at < self._delay
+        self._delay = min(2 * self._delay, self._longest) if has_retry_failed else _DELETION_RETRY_S
+        self._is_scheduled = True
+        loop.call_later(self._delay, self._controller.enqueue, retry)
 
 
 class FailedReplicas:
@@ -45,9 +72,9 @@ class FailedReplicas:
         self._leadership = leadership
         self._send = send
         self._retrying: set[int] = set()  # brokers with a scheduled retry
-        self._deletion_is_scheduled = False
-        self._deletion_delay = 0.0
-        self._deletion_retried_at = -math.inf
+        self._online_deletions = _DeletionRetry(controller, _DELETION_RETRY_S)
+        # An offline replica's disk may only be slow, but it may also be dead.
+        self._offline_deletions = _DeletionRetry(controller, _OFFLINE_DELETION_RETRY_S_MAX)
 
     async def update(
         self, broker_id: int, request: LeaderAndIsrRequest, response: LeaderAndIsrResponse
@@ -136,30 +163,15 @@ class FailedReplicas:
         await self._send(batch)
 
     def retry_deletion(
-        self, response: StopReplicaResponse, resume: Callable[[], Awaitable[None]]
+        self, broker_id: int, response: StopReplicaResponse, resume: Callable[[], Awaitable[None]]
     ) -> None:
-        """Schedule a call of ``resume`` if StopReplica failed with a storage error.
-
-        That includes offline replicas, whose disk may only be slow. It may also be dead, so the
-        delay doubles while the retries fail.
-        """
-        if self._deletion_is_scheduled or not any(
-            each.error_code == ErrorCode.KAFKA_STORAGE_ERROR for each in response.partition_errors
-        ):
-            return
-
-        loop = asyncio.get_running_loop()
-
-        async def retry() -> None:
-            self._deletion_is_scheduled = False
-            self._deletion_retried_at = loop.time()
-            await resume()
-
-        has_retry_failed = loop.time() - self._deletion_retried_at < self._deletion_delay
-        doubled = min(2 * self._deletion_delay, _DELETION_RETRY_S_MAX)
-        self._deletion_delay = doubled if has_retry_failed else _DELETION_RETRY_S
-        self._deletion_is_scheduled = True
-        loop.call_later(self._deletion_delay, self._controller.enqueue, retry)
+        """Schedule a call of ``resume`` if StopReplica failed with a storage error."""
+        for each in response.partition_errors:
+            if each.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                replica = broker_id, TopicPartition(each.topic_name, each.partition_index)
+                is_offline = replica in self._cluster.failed
+                retry = self._offline_deletions if is_offline else self._online_deletions
+                retry.schedule(resume)
 
     def _in_use(self, partitions: Iterable[TopicPartition]) -> list[TopicPartition]:
         return [tp for tp in partitions if tp.topic not in self._cluster.deleting]
