@@ -1,6 +1,8 @@
 """The log cleaner's rules: tombstones, transactions, producers, merging, memory and failures."""
 
+import errno
 import logging
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -236,6 +238,19 @@ def test_aborted_records_are_removed_and_supersede_nothing(make: Make) -> None:
     assert markers_after_cleaning(pair("b", "later")) == [5]
     assert markers_after_cleaning(pair("d", "1")) == [5]
     assert markers_after_cleaning(pair("e", "1")) == []
+
+
+def test_one_live_record_does_not_keep_all_later_markers_of_its_producer(make: Make) -> None:
+    cleaning = make(delete_retention_ms=0)
+    log = cleaning.log
+    for sequence, key in enumerate(["live", "a", "a", "a"]):
+        transaction(log, 7, sequence, pair(key, "1"))
+        end_transaction(log, 7, commit=True)
+    for _ in range(3):  # for the records, the delete horizons and the markers
+        put(log, pair("b", "1"))
+        log.roll()
+        assert cleaning.clean()
+    assert [h.base_offset for h in headers(raw(log)) if h.is_control] == [1, 7]
 
 
 def test_markers_stay_as_long_as_tombstones(make: Make) -> None:
@@ -493,6 +508,26 @@ def test_keys_that_exceed_the_offset_map_are_cleaned_in_several_passes(make: Mak
     assert contents(log) == {offset: (key, value) for key, (offset, value) in expected.items()}
 
 
+def test_the_io_buffer_bounds_how_much_of_a_new_segment_is_in_memory(
+    make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    buffer_size = 20_000
+    cleaning = make(segment_bytes=1 << 20, log_cleaner_io_buffer_size=str(buffer_size))
+    log, fs = cleaning.log, cleaning.partition_dir.fs
+    for number in range(100):
+        put(log, pair(f"key-{number}", "v" * 1_000))
+    log.roll()
+    sizes, pwrite = [], fs.pwrite
+
+    def measured(file: Any, data: bytes, offset: int) -> None:
+        sizes.append(len(data))
+        pwrite(file, data, offset)
+
+    monkeypatch.setattr(fs, "pwrite", measured)
+    assert cleaning.clean()
+    assert max(sizes) <= buffer_size < log.size <= sum(sizes)
+
+
 def test_message_sets_of_old_formats_are_cleaned(make: Make, tmp_path: Path) -> None:
     cleaning = make()
     log = cleaning.log
@@ -583,6 +618,37 @@ def test_a_truncation_aborts_the_pass(make: Make, at: int) -> None:
     assert not [name for name in cleaning.partition_dir.files(".deleted") if name[0].isdigit()]
 
 
+@pytest.mark.parametrize("at", range(6))
+def test_a_kill_after_a_truncation_restores_no_record_of_the_swap(
+    make: Make, tmp_path: Path, at: int
+) -> None:
+    """The truncation cuts into the first of three segments that are being merged."""
+    cleaning = make()
+    log = cleaning.log
+    for segment in range(3):
+        put(log, pair(f"a{segment}", "1"))
+        put(log, pair(f"b{segment}", "1"))
+        log.roll()
+    steps, killed = 0, []
+
+    def on_loop(step: Callable[[], Any]) -> Any:
+        nonlocal steps
+        result = step()
+        if steps == at:
+            truncate(log, 1)
+        if steps >= at:
+            killed.append(shutil.copytree(log.directory, tmp_path / f"killed-{steps}"))
+        steps += 1
+        return result
+
+    cleaning.clean(on_loop=on_loop)
+    assert killed
+    for directory in killed:
+        recovered = PartitionDir(str(directory), cleanup_policy=("compact",)).open(clean=False)
+        assert contents(recovered) == {0: pair("a0", "1")}
+        assert recovered.log_end_offset == 1
+
+
 def test_a_truncation_below_the_checkpoint_lowers_it(make: Make) -> None:
     cleaning = make()
     log = cleaning.log
@@ -667,6 +733,47 @@ def test_deleting_the_partition_aborts_the_pass(make: Make, at: int) -> None:
     assert not Path(log.directory).exists()
 
 
+def test_an_aborted_pass_does_not_read_the_rest_of_the_log(
+    make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A shutdown and a deletion would wait for it."""
+    cleaning = make()
+    log, fs = cleaning.log, cleaning.partition_dir.fs
+    fill(log, 5, 20)
+    log.roll()
+    paths, pread = set(), fs.pread
+
+    def abort_and_read(file: Any, size: int, offset: int) -> bytes:
+        cleaning.cleaner.on_deleted(log.topic_partition)
+        paths.add(file.path)
+        return pread(file, size, offset)
+
+    monkeypatch.setattr(fs, "pread", abort_and_read)
+    assert not cleaning.clean()
+    assert paths == {log.segments.first.path}
+
+
+def test_an_aborted_pass_stops_waiting_for_a_descriptor(
+    make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cleaning = make()
+    log, fs = cleaning.log, cleaning.partition_dir.fs
+    fill(log, 5, 20)
+    log.roll()
+    sync_dir = fs.sync_dir
+    shortages = [OSError(errno.EMFILE, "too many open files") for _ in range(3)]
+
+    def abort_and_fail_in_a_swap(path: str) -> None:
+        if log.swap is not None and shortages:
+            cleaning.cleaner.on_deleted(log.topic_partition)
+            raise shortages.pop()
+        sync_dir(path)
+
+    monkeypatch.setattr(fs, "sync_dir", abort_and_fail_in_a_swap)
+    assert not cleaning.clean()
+    assert len(shortages) == 2
+
+
 # -- failures ---------------------------------------------------------------------------------
 
 
@@ -690,6 +797,26 @@ def test_a_damaged_batch_makes_the_partition_uncleanable(
     assert "checksum of the batch at offset" in reason
     assert [record.levelno for record in caplog.records] == [logging.ERROR]
     assert not cleaning.clean(), "it is left alone from now on"
+
+
+def test_an_offset_that_damage_has_raised_beyond_its_segment_supersedes_nothing(make: Make) -> None:
+    """No checksum covers a batch's offset."""
+    cleaning = make()
+    log = cleaning.log
+    put(log, pair("a", "oldest"))
+    put(log, pair("a", "old"))
+    log.roll()
+    put(log, pair("a", "latest"), pair("b", "1"), pair("c", "1"))
+    log.roll()
+    _, old = log.segments.first.batches()
+    with open(log.segments.first.path, "r+b") as file:
+        file.seek(old.position)
+        file.write((4).to_bytes(8, "big"))
+    before = [Path(each.path).read_bytes() for each in log.segments[:-1]]
+    assert not cleaning.clean()
+    assert [Path(each.path).read_bytes() for each in log.segments[:-1]] == before
+    [reason] = cleaning.cleaner.uncleanable.values()
+    assert "offset 4 is out of order" in reason
 
 
 def test_repeated_worker_crashes_make_the_partition_uncleanable(make: Make) -> None:
@@ -747,6 +874,27 @@ def test_an_io_error_fails_the_pass(make: Make, broken: str) -> None:
     fs.broken = set()
     assert cleaning.partition_dir.files(".cleaned") == cleaning.partition_dir.files(".swap") == []
     assert len(contents(cleaning.partition_dir.open(clean=False))) == 100
+
+
+def test_a_swap_does_not_go_on_after_a_failed_sync_of_its_directory(
+    make: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A second sync would succeed without having stored the renames."""
+    cleaning = make()
+    log, fs = cleaning.log, cleaning.partition_dir.fs
+    fill(log, 5, 20)
+    log.roll()
+    before, sync_dir = contents(log), fs.sync_dir
+    failures = [OSError(errno.EIO, "a failed disk")]
+
+    def fail_once_in_a_swap(path: str) -> None:
+        if log.swap is not None and failures:
+            raise failures.pop()
+        sync_dir(path)
+
+    monkeypatch.setattr(fs, "sync_dir", fail_once_in_a_swap)
+    assert not cleaning.clean()
+    assert contents(cleaning.partition_dir.open(clean=False)) == before
 
 
 def test_only_compacted_logs_that_are_due_are_cleaned(make: Make) -> None:

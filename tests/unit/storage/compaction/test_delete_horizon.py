@@ -10,6 +10,7 @@ from tests.support.logs import (
     max_timestamp_offset,
     offset_for_timestamp,
     records,
+    topic_config,
 )
 from tests.unit.storage.cleaner_support import (
     Cleaning,
@@ -173,6 +174,20 @@ def test_horizons_do_not_grow_a_segment_beyond_what_an_index_can_address(tmp_pat
     assert cleaning.clean()
     assert len(contents(cleaning.log)) == 10
     assert limit - 12 < cleaning.log.size <= limit
+
+
+def test_encryption_does_not_grow_a_segment_beyond_what_an_index_can_address(tmp_path, monkeypatch):
+    cleaning = new_cleaning(tmp_path)
+    for number in range(10):
+        put(cleaning.log, (b"%d" % number, b"value"))
+    cleaning.log.roll()
+    cleaning.partition_dir.keys.add((Key(b"k" * 32),))
+    cleaning.log.update_config(topic_config(cleanup_policy=("compact",), encryption_enable=True))
+    limit = cleaning.log.size + 12
+    monkeypatch.setattr(rewrite, "_SEGMENT_BYTES_MAX", limit)
+    assert cleaning.clean()
+    assert len(contents(cleaning.log)) == 10
+    assert cleaning.log.size <= limit
 
 
 @pytest.mark.parametrize("commit", [True, False])
