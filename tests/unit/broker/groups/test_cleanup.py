@@ -133,6 +133,16 @@ def test_offsets_of_subscribed_topics_are_kept() -> None:
     assert (harness.fetch(), harness.fetch(partition=old)) == (1, -1)
 
 
+def test_the_next_coordinator_knows_the_members_of_a_group_that_deleted_an_offset() -> None:
+    harness = Harness()
+    member_id = harness.stable(metadata=subscription("t"))
+    old = TopicPartition("old", 0)
+    harness.commit(1, old, member_id=member_id, generation=1)
+    assert harness.delete_offsets("g", old) == (ErrorCode.NONE, {old: ErrorCode.NONE})
+    harness.reload()
+    assert harness.commit(2, member_id=member_id, generation=1) is ErrorCode.NONE
+
+
 def test_malformed_subscription_keeps_all_offsets() -> None:
     harness = Harness()
     member_id = harness.stable(metadata=b"\x00")
@@ -159,6 +169,19 @@ def test_offsets_of_deleted_topics_are_removed() -> None:
     assert {harness.fetch(name) for name in names} == {2}
     again = Harness(log=harness.log, partitions=3)
     assert {again.fetch(name, gone) for name in names} == {-1}
+
+
+def test_a_new_topics_offset_stays_if_it_is_the_first_record_after_the_deletion() -> None:
+    harness = Harness()
+    harness.commit(1)
+    harness.log.append_error = ErrorCode.NOT_ENOUGH_REPLICAS  # no tombstone, and no marker
+    harness.groups.on_partitions_deleted([T0])
+    harness.log.append_error = None
+    harness.commit(2, group="new")
+    assert (harness.fetch(), harness.fetch("new")) == (-1, 2)
+    harness.timers.advance(5)
+    again = Harness(log=harness.log)
+    assert (again.fetch(), again.fetch("new")) == (-1, 2)
 
 
 # -- offset expiration (KIP-211) --------------------------------------------------------------

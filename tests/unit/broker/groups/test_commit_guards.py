@@ -10,7 +10,7 @@ from kavka.broker.groups.offset_manager import CommitParams, PartitionErrors
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
-from tests.unit.broker.groups.consumer.harness import ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import TOPIC_ID, ConsumerHarness, OneTopic
 from tests.unit.broker.groups.harness import AT_ONCE, T0, T1, Harness
 
 PRODUCER = TransactionalProducer(7, 0)
@@ -64,6 +64,39 @@ def test_an_empty_consumer_group_is_kept_while_it_has_offsets() -> None:
     harness.beat(HeartbeatParams("a", LEAVE_EPOCH))
     harness.timers.advance(3_600)
     assert harness.fetch() == 1
+
+
+class RecreatedTopic(OneTopic):
+    """Topic metadata in which ``t`` can be replaced by a new topic of that name."""
+
+    new_epoch: int | None = None  # the new topic's leader epoch, once it exists
+
+    def id_of(self, name: str) -> bytes:
+        return TOPIC_ID if self.new_epoch is None else b"n" * 16
+
+    def is_deleted(self, topic_id: bytes) -> bool:
+        return self.new_epoch is not None and topic_id == TOPIC_ID
+
+    def former_name(self, topic_id: bytes) -> str | None:
+        return "t" if self.is_deleted(topic_id) else None
+
+    def leader_epoch(self, name: str, index: int) -> int | None:
+        return self.new_epoch or 0
+
+
+@pytest.mark.parametrize(
+    ("new_epoch", "read_in_epoch", "stored"), [(0, 0, -1), (2, -1, -1), (2, 1, -1), (2, 2, 5)]
+)
+def test_a_recreated_topic_takes_only_a_position_whose_epoch_proves_that_it_was_read(
+    new_epoch: int, read_in_epoch: int, stored: int
+) -> None:
+    topics = RecreatedTopic()
+    harness = ConsumerHarness(topics=topics)
+    generation = harness.join_consumer("a").epoch
+    topics.new_epoch = new_epoch
+    position = {T0: CommittedOffset(5, leader_epoch=read_in_epoch)}
+    assert harness.start_commit(position, "g", "a", generation) == [{T0: ErrorCode.NONE}]
+    assert harness.fetch() == stored
 
 
 def test_a_late_marker_leaves_the_next_transaction_to_its_own_marker() -> None:

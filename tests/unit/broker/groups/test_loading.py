@@ -191,6 +191,18 @@ def test_a_damaged_partition_does_not_stop_the_others() -> None:
     assert harness.fetch(group_in[1]) == 1
 
 
+def test_a_marker_is_synced_if_the_offsets_that_it_ends_could_not_be_loaded() -> None:
+    """They may belong to a synced topic."""
+    harness = Harness()
+    harness.log.append_records(0, [commit_record("g", T0, 5)], producer_id=7)
+    harness.reload()
+    assert not harness.groups.offsets.is_synced(0, 7)
+    harness.log.batches[0][0] = harness.log.batches[0][0][:-1] + b"\xff"
+    harness.reload()
+    assert harness.fetch() is ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert harness.groups.offsets.is_synced(0, 7)
+
+
 def test_marker_appended_during_decoding_is_applied() -> None:
     harness = Harness()
     log = harness.log

@@ -319,6 +319,17 @@ def test_a_stray_group_does_not_move_the_offset_of_a_deleted_topic():
     assert partitions_with_offsets(harness) == [{T1}] * 8
 
 
+def test_a_deletion_reaches_a_partition_that_has_only_stray_groups():
+    before, two_partitions = Harness(), Harness(partitions=2).groups.registry
+    group_id = next(name for name in "ab" if two_partitions.partition_of(name) == 1)
+    for partition in (T0, T1):
+        before.commit(1, partition, group_id)
+    harness = reloaded(before, 0)
+    harness.groups.on_partitions_deleted([T0])
+    harness.groups.on_elected(1, 2)
+    assert (harness.fetch(group_id, T0), harness.fetch(group_id, T1)) == (-1, 1)
+
+
 def test_stray_groups_that_lost_all_offsets_are_dropped():
     harness = with_strays(partitions=1)
     harness.groups.on_partitions_deleted([T0])
