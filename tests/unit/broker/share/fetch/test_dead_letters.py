@@ -4,9 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from kavka.broker.controlled_time import ControlledClock
+from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.share import dead_letter_reminder
 from kavka.broker.share.fetch import dead_letter_writer, dead_letters
 from kavka.broker.share.fetch.in_flight import ACCEPT, GAP, REJECT, RELEASE, FailedRange
+from kavka.broker.world import World
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k21_delete_records as k21
 from kavka.protocol.messages import k44_incremental_alter_configs as k44
@@ -376,6 +379,37 @@ def test_a_slow_write_does_not_move_the_offsets_of_a_deleted_group_s_successor(q
     assert only(member.share_fetch()).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
     assert len(letters_in(queue.client, name)) == 2
     assert queue.stored() == (0, 0)
+
+
+def test_letters_go_on_while_the_share_coordinator_cannot_be_asked(broker, queue, monkeypatch):
+    async def unavailable(keys):
+        return dict.fromkeys(keys, KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE))
+
+    name = with_topic(queue)
+    queue.produce(2)
+    member = queue.member()
+    member.acquire()
+    monkeypatch.setattr(broker.parts.share_persister, "read_summaries", unavailable)
+    assert member.acknowledge((0, 1, REJECT)) == ErrorCode.NONE
+    wait_until_archived(queue, 2)
+    assert offsets(letters_in(queue.client, name)) == [0, 1]
+
+
+def test_nothing_stays_in_memory_after_the_last_letter_of_a_group_without_members():
+    clock = ControlledClock()
+    world = World(clock, new_event_loop=clock.new_event_loop)
+    with EmbeddedBroker(ONE_STATE_PARTITION, world=world) as broker:
+        queue, manager = Queue(port_of(broker.bootstrap)), broker.parts.share_partitions
+        name = with_topic(queue, {})
+        queue.produce(1)
+        reject_all(queue).socket.close()
+        wait_for_problem(queue, "needs")
+        wait_for("the end of the session", lambda: not len(manager.sessions))
+        clock.advance(31)  # or the lock timer would clean up
+        alter(queue.client, TOPIC, name, OPT_IN)
+        wait_until_archived(queue, 1)
+        wait_for("the cleanup", lambda: not len(manager))
+        queue.close()
 
 
 def test_removing_the_setting_archives_what_waits(queue):

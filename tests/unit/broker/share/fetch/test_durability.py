@@ -52,6 +52,25 @@ def test_an_acknowledgement_takes_effect_only_when_it_is_stored(broker, queue, m
         assert one.acknowledge((0, 2, ACCEPT)) == ErrorCode.NONE
 
 
+def test_a_lock_that_runs_out_during_a_failing_write_still_expires(
+    broker, clock, queue, monkeypatch
+):
+    queue.produce(3)
+    one, two = queue.member(), queue.member()
+    one.acquire()
+    writes = []
+    with monkeypatch.context() as patch:
+        patch.setattr(broker.parts.share_persister, "write", lambda *call: writes.append(call))
+        one.send_acknowledge((0, 2, ACCEPT))
+        ((_, _, done),) = wait_for("the write", lambda: writes)
+    assert two.poll() == []
+    clock.advance(31)
+    broker.parts.loop.call_soon_threadsafe(done, KafkaError(ErrorCode.REQUEST_TIMED_OUT))
+    assert only(one.receive_acknowledge()).error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    clock.advance(1)
+    assert two.poll() == [(0, 2, 2)]
+
+
 def test_an_offset_reset_fences_a_session_that_lingers(queue):
     queue.produce(5)
     stale = queue.member()
@@ -142,8 +161,8 @@ def test_record_states_survive_a_kill(process):
     queue.close()
 
 
-@pytest.mark.parametrize("refill", [2, 20])
-def test_new_records_at_the_offsets_of_lost_ones_are_delivered(process, refill):
+@pytest.mark.parametrize(("kept", "refill"), [(5, 2), (5, 20), (0, 20)])
+def test_new_records_at_the_offsets_of_lost_ones_are_delivered(process, kept, refill):
     queue = Queue(process.port)
     queue.produce(5, 5)
     member = queue.member()
@@ -152,12 +171,13 @@ def test_new_records_at_the_offsets_of_lost_ones_are_delivered(process, refill):
     process.kill()
     (segment,) = Path(process.data_dir, f"{queue.name}-0").glob("*.log")
     data = segment.read_bytes()
-    segment.write_bytes(data[: next(iter_batches(data))[1]])
+    first_batch = data[: next(iter_batches(data))[1]]
+    segment.write_bytes(first_batch if kept else b"")
     Path(process.data_dir, BOOT).write_text("before the power loss")
     process.start()
     with WireClient(process.port) as client:
         client.produce(queue.name, batch(refill))
-    assert queue.member().acquire() == [(5, 4 + refill, 1)]
+    assert queue.member().acquire() == [(kept, kept + refill - 1, 1)]
     queue.close()
 
 

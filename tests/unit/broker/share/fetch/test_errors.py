@@ -98,6 +98,12 @@ def test_a_group_can_forbid_renewing(holder):
     assert holder.acknowledge((0, 4, RENEW), is_renew_ack=True) == ErrorCode.INVALID_RECORD_STATE
 
 
+def test_a_group_that_forbids_renewing_takes_other_acknowledgements(holder):
+    holder.queue.configure(share_renew_acknowledge_enable="false")
+    assert holder.acknowledge((0, 4, ACCEPT)) == ErrorCode.NONE
+    assert holder.queue.stored() == (5, 0)
+
+
 def test_unknown_partitions_are_reported_without_ending_every_long_poll(queue):
     member = queue.member()
     topics = [
@@ -200,3 +206,14 @@ def test_nothing_stays_in_memory_after_the_last_member(broker, holder):
     manager = broker.parts.share_partitions
     wait_for("the cleanup", lambda: not len(manager) and not len(manager.sessions))
     assert not manager.sessions._by_connection and not manager.sessions._partitions
+
+
+def test_nothing_stays_in_memory_after_a_last_member_that_holds_no_records(broker, clock, queue):
+    queue.produce(1)
+    member = queue.member()
+    member.acquire()
+    assert member.acknowledge((0, 0, ACCEPT)) == ErrorCode.NONE
+    clock.advance(31)  # or the lock timer would clean up
+    assert member.poll() == []
+    queue.close()
+    wait_for("the cleanup", lambda: not len(broker.parts.share_partitions))

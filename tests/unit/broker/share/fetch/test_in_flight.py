@@ -16,7 +16,7 @@ from kavka.broker.share.fetch.in_flight import (
     InFlightRecords,
     validate,
 )
-from kavka.broker.share.state.model import ACKNOWLEDGED, ARCHIVED, AVAILABLE, StateBatch
+from kavka.broker.share.state.model import ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch
 from kavka.config.limits import SHARE_WINDOW_EXCESS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k78_share_fetch import AcknowledgementBatch
@@ -48,6 +48,16 @@ def test_record_limit_mode_leaves_the_rest_of_a_batch_available():
     records, claim = InFlightRecords(0), CLAIM._replace(max_records=7, record_limit=True)
     assert records.acquire(claim, batches_of(10)) == [(0, 6, 1)]
     assert records.acquire(claim, batches_of(10)) == [(7, 9, 1), (10, 13, 1)]
+
+
+def test_redelivery_ends_with_the_batch_that_reaches_max_records():
+    records, claim = InFlightRecords(0), CLAIM._replace(batch_size=10)
+    assert records.acquire(claim._replace(max_records=20), batches_of(10)) == [
+        (0, 9, 1),
+        (10, 19, 1),
+    ]
+    settle(records, ack(0, 19, RELEASE))
+    assert records.acquire(claim._replace(max_records=10), batches_of(10)) == [(0, 9, 2)]
 
 
 def test_one_stuck_record_stops_the_partition_when_the_window_is_full():
@@ -91,6 +101,22 @@ def test_offsets_between_stored_batches_have_never_been_delivered():
     records = InFlightRecords(10, [*stored, StateBatch(17, 19, ACKNOWLEDGED, 1)])
     assert records.start_offset == 12
     assert records.acquire(CLAIM, batches_of(5, end=25)) == [(12, 14, 1), (15, 16, 3), (20, 24, 1)]
+
+
+def test_skipping_to_the_end_of_the_window_leaves_acquired_records_to_their_member():
+    records, claim = InFlightRecords(0), CLAIM._replace(max_records=5)
+    records.acquire(claim, batches_of(5))
+    records.skip_to(5)
+    records.acquire(claim, batches_of(5))
+    assert settle(records, ack(0, 9, ACCEPT)) == (10, 0, [])
+
+
+def test_a_record_that_is_rejected_at_its_last_delivery_counts_as_rejected():
+    records = InFlightRecords(0, [StateBatch(0, 1, AVAILABLE, 4)])
+    for offset, kind in enumerate((REJECT, RELEASE)):
+        assert records.acquire(CLAIM, batches_of(2, end=2)) == [(offset, offset, 5)]
+        records.commit(records.acknowledge("a", [ack(offset, offset, kind)], 5, None, ARCHIVING))
+    assert [each.rejected for each in records.failed(delivery_limit=5)] == [True, False]
 
 
 @pytest.mark.parametrize(

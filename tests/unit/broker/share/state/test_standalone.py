@@ -184,6 +184,13 @@ def test_invalid_operations_change_nothing(start, monkeypatch):
     assert node.log.log_end_offset == 1
 
 
+def test_the_summary_of_a_partition_that_does_not_exist_is_an_error(start):
+    node = start()
+    node.initialize(0)
+    for key in (node.key._replace(partition=2), node.key._replace(topic_id=b"x" * 16)):
+        assert node.summary(key).code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
 def test_deleted_state_stays_deleted(start):
     node = start()
     node.initialize(5)
