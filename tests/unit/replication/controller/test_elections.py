@@ -5,6 +5,7 @@ from hypothesis import strategies as st
 
 from kavka.protocol.topics import NO_LEADER
 from kavka.replication.controller.elections import (
+    UNKNOWN_END,
     ElectionResult,
     LogEnd,
     elect_first,
@@ -142,3 +143,10 @@ def test_a_reset_log_ranks_above_logs_that_hold_only_deleted_records() -> None:
     state = StateNode(NO_LEADER, 3, (), 1)
     ends = {1: LogEnd(0, 28), 2: LogEnd(-1, 0), 3: LogEnd(-1, 37), 4: LogEnd(1, 40)}
     assert rank_by_log(state, ends) == [4, 3, 1, 2]
+
+
+def test_a_log_of_unknown_length_beats_known_records_only_if_it_was_the_last_to_lead() -> None:
+    ends = {1: UNKNOWN_END, 2: LogEnd(1, 10), 3: LogEnd(-1, 0)}
+    state = StateNode(NO_LEADER, 3, (), 1)
+    assert rank_by_log(state, ends) == [2, 1, 3]
+    assert rank_by_log(state._replace(last_known=(1,)), ends) == [1, 2, 3]

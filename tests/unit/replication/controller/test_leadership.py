@@ -119,6 +119,13 @@ def test_a_last_replica_that_still_has_records_does_not_wait_for_the_others() ->
     assert not may_recover((1, 2, 3), lost, {1: EMPTY, 2: LogEnd(1, 10)})
 
 
+def test_an_automatic_unclean_election_does_not_pick_an_older_copy_that_is_empty() -> None:
+    emptied = state(NO_LEADER, (), last_known=(1,), wiped=True, outdated=True)
+    controller = OnePartition(emptied, [1], unclean=True)
+    controller.report(1, EMPTY)
+    assert controller.recover() == NO_LEADER
+
+
 def test_a_replica_that_reports_no_log_end_may_hold_the_records_of_a_wiped_one() -> None:
     wiped = state(NO_LEADER, (), last_known=(1,), wiped=True)
     assert not may_recover((1, 2), wiped, {1: UNKNOWN_END, 2: UNKNOWN_END})
@@ -144,6 +151,12 @@ def test_an_unclean_election_waits_for_all_reports_and_is_counted() -> None:
 
 def test_a_single_live_replica_is_elected_without_a_report() -> None:
     assert OnePartition(state(NO_LEADER, (1,)), [2], unclean=True).recover() == 2
+
+
+def test_a_requested_unclean_election_succeeds_although_no_replica_has_reported() -> None:
+    controller = OnePartition(state(NO_LEADER, (1,)), [2, 3])
+    assert controller.elect(ElectionType.UNCLEAN) == ErrorCode.NONE
+    assert controller.partition.leader == 2
 
 
 def test_an_unclean_election_keeps_a_leader_that_was_elected_meanwhile() -> None:
@@ -203,6 +216,12 @@ def test_a_reassignment_replaces_a_leader_that_is_down() -> None:
     controller = OnePartition(state(1, (1, 2, 3)), [2, 3])
     assert complete_move_from_3(controller)
     assert controller.partition.leader == 2
+
+
+def test_a_removed_replica_that_has_rejoined_the_isr_leaves_it_again() -> None:
+    controller = OnePartition(state(1, (1, 2, 4)), [1, 2, 4])
+    asyncio.run(controller.elector.remove_from_isr({TP: 4}, controller.batch))
+    assert controller.partition.isr == (1, 2)
 
 
 def test_dropping_a_replica_that_never_caught_up_changes_no_state() -> None:
