@@ -2,9 +2,11 @@
 
 import pytest
 
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record
 from kavka.replication.fetching.deletions import encode_bounds
+from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from tests.simulator.cleaning import cleaning_in_steps
@@ -109,6 +111,32 @@ def test_a_restart_does_not_end_a_long_absence(no_bounds, how, monkeypatch):
         cluster.wait(lambda: not node.is_up)
     start(cluster, 3)
     assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_follower_that_was_fenced_is_absent_although_it_stays_connected(no_bounds, monkeypatch):
+    cluster = compacted(retention_ms=12_000)
+    monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 0)  # Kafka waits for no copy
+    pass_time(cluster, 1)  # the followers learn the high watermark
+    fetchers = cluster.nodes[3].process.broker.replicas._fetchers._fetchers.values()
+    take = FollowedPartitions.take
+
+    def fence_broker_3(self, number, response):
+        if any(self is each.partitions for each in fetchers):
+            for data in (each for topic in response.responses for each in topic.partitions):
+                data.error_code = ErrorCode.FENCED_LEADER_EPOCH
+        take(self, number, response)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(FollowedPartitions, "take", fence_broker_3)
+        churn(cluster, 1)
+        cluster.wait(lambda: cluster.isr() == {1, 2})
+    delete_key(cluster)
+    pass_time(cluster, 12)
+    churn(cluster, 4)
+    assert b"gone" in stored(cluster, 3)
+    assert b"gone" not in stored(cluster, 1)
+    kill(cluster, 2)  # the new leader epoch lets broker 3 fetch again
+    assert_converges(cluster, 1, 3)
 
 
 def test_a_leader_that_has_not_heard_of_its_successor_is_still_absent(no_bounds, monkeypatch):

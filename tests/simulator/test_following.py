@@ -7,7 +7,7 @@ import pytest
 
 from kavka.broker.fetch import reader
 from kavka.config import topic as topic_settings
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k01_fetch import (
     FetchPartition,
     FetchRequest,
@@ -17,12 +17,14 @@ from kavka.protocol.messages.k01_fetch import (
 )
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.fetching import reconciliation
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.fetching.manager import FetcherManager
 from kavka.storage.log.fetch_slice import FetchSlice
+from kavka.storage.log.log import Log
 from kavka.storage.log.truncation import truncate_fully
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.steps import RACK_AWARE
+from tests.simulator.steps import RACK_AWARE, kill, pass_time
 from tests.simulator.store import SESSION_TIMEOUT
 from tests.support.scale import scaled
 
@@ -208,6 +210,89 @@ def test_a_follower_with_a_full_disk_backs_off_and_resumes_once_there_is_space()
     fs.capacity = before
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
     cluster.wait(cluster.replicas_match)
+
+
+def test_a_follower_whose_appends_fail_does_not_fetch_the_records_over_and_over(
+    monkeypatch,
+) -> None:
+    cluster = Cluster()
+    append, failures = Log.append_as_follower, []
+
+    def fail_on_broker_3(log, *arguments):
+        if log is cluster.log(3):
+            failures.append(log)
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, "The disk is full.")
+        return append(log, *arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Log, "append_as_follower", fail_on_broker_3)
+        assert cluster.produce(b"a", acks=1) is ErrorCode.NONE
+        pass_time(cluster, 2)
+    assert 0 < len(failures) < 20
+    cluster.wait(cluster.replicas_match)
+
+
+def test_a_follower_takes_the_offsets_of_a_response_whose_records_are_null(monkeypatch) -> None:
+    """The protocol allows null in place of no records."""
+    cluster = Cluster()
+    take = FollowedPartitions.take
+
+    def with_nulls(self, number, response):
+        for data in (each for topic in response.responses for each in topic.partitions):
+            data.records = data.records or None
+        take(self, number, response)
+
+    monkeypatch.setattr(FollowedPartitions, "take", with_nulls)
+    assert cluster.produce(b"a") is ErrorCode.NONE
+    cluster.wait(lambda: cluster.log(2).high_watermark == cluster.log(3).high_watermark == 1)
+
+
+def stop_following(cluster: Cluster, broker_id: int) -> None:
+    """Do what a StopReplica without a deletion does, which starts no leader epoch."""
+    cluster.nodes[broker_id].process.broker.replicas._fetchers.unfollow(TP)
+
+
+def test_late_records_for_a_stopped_replica_do_not_disturb_the_others(monkeypatch) -> None:
+    cluster = Cluster(partitions=2)
+    pass_time(cluster, 1)
+    connections = {each for each in cluster.network.links if each.direction in ((2, 1), (3, 1))}
+    take = FollowedPartitions.take
+
+    def stop_first(self, number, response):
+        if any(data.records for topic in response.responses for data in topic.partitions):
+            for follower in (2, 3):
+                stop_following(cluster, follower)
+        take(self, number, response)
+
+    monkeypatch.setattr(FollowedPartitions, "take", stop_first)
+    assert cluster.produce(b"late", acks=1) is ErrorCode.NONE
+    assert cluster.produce(b"other", tp=cluster.tps[1]) is ErrorCode.NONE
+    assert cluster.log(2).log_end_offset == cluster.log(3).log_end_offset == 0
+    assert connections and connections <= cluster.network.links.keys()
+
+
+def test_a_late_comparison_does_not_truncate_a_stopped_replica(monkeypatch) -> None:
+    cluster = Cluster()
+    for number in (2, 3):
+        cluster.network.cut(1, number)
+    assert cluster.produce(b"never replicated", acks=1) is ErrorCode.NONE
+    kill(cluster, 1)
+    cluster.network.heal_all()
+    cluster.wait(lambda: cluster.leads(2))
+    assert cluster.produce(b"committed", to=2) is ErrorCode.NONE
+    read_epochs, responses = reconciliation.read_epochs, []
+
+    def stop_first(body):
+        stop_following(cluster, 1)
+        responses.append(read_epochs(body))
+        return responses[-1]
+
+    monkeypatch.setattr(reconciliation, "read_epochs", stop_first)
+    cluster.nodes[1].start()
+    cluster.wait(lambda: responses)
+    pass_time(cluster, 1)
+    assert responses[0][TP].end_offset == 0
+    assert cluster.log(1).log_end_offset == 1
 
 
 def test_a_followers_disk_failure_does_not_affect_the_other_replicas() -> None:

@@ -10,6 +10,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.replication.fetching import reconciliation
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from tests.simulator.cluster import Cluster
+from tests.simulator.steps import kill, produce
 from tests.support.scale import scaled
 
 pytestmark = pytest.mark.simulator
@@ -77,3 +78,51 @@ def test_followers_catch_up_when_the_leader_stops_returning_errors(seed: int) ->
     cluster.wait(lambda: all(cluster.isr(tp) == {1, 2, 3} for tp in cluster.tps))
     logs = [cluster.log(node, tp) for node in cluster.nodes for tp in cluster.tps]
     cluster.wait(lambda: sum(log.high_watermark for log in logs) == 3 * len(sent))
+
+
+def with_a_follower_below_the_log_start() -> Cluster:
+    """Return a cluster whose stopped broker 3 must compare its log, and then reset it."""
+    cluster = Cluster()
+    produce(cluster, 1)
+    kill(cluster, 3)
+    produce(cluster, 10)
+    for number in (1, 2):
+        cluster.log(number).increment_log_start_offset(8)
+    return cluster
+
+
+@pytest.mark.parametrize(
+    ("reader", "call"),
+    [("read_epochs", 1), ("read_deletions", 1), ("read_offsets", 1), ("read_offsets", 2)],
+    ids=["epochs", "deletions", "log end", "log start"],
+)
+def test_a_follower_asks_again_if_a_response_omits_its_partition(reader, call, monkeypatch):
+    cluster = with_a_follower_below_the_log_start()
+    read, calls = getattr(reconciliation, reader), []
+
+    def omit_once(body):
+        calls.append(body)
+        return {} if len(calls) == call else read(body)
+
+    monkeypatch.setattr(reconciliation, reader, omit_once)
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert len(calls) > call
+
+
+@pytest.mark.parametrize("builder", ["epochs_request", "deletions_request"])
+def test_a_follower_asks_again_if_its_request_is_lost_with_the_connection(builder, monkeypatch):
+    cluster = with_a_follower_below_the_log_start()
+    build, requests = getattr(reconciliation, builder), []
+
+    def lose_the_first(*arguments):
+        if not requests:
+            cluster.network.reject(3, 1)
+            cluster.network.admit(3, 1)
+        requests.append(build(*arguments))
+        return requests[-1]
+
+    monkeypatch.setattr(reconciliation, builder, lose_the_first)
+    cluster.nodes[3].start()
+    cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    assert len(requests) > 1

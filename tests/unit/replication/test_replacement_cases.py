@@ -1,12 +1,13 @@
 """Each case of whether a replica is copied again, how much of it, and what follows."""
 
+from random import Random
 from types import SimpleNamespace
 
 import pytest
 
 from kavka.protocol.records.batch import build_batch
 from kavka.protocol.records.record import Record
-from kavka.replication.fetching.deletions import Continuation, continuation
+from kavka.replication.fetching.deletions import Continuation, continuation, inherit_bounds
 from kavka.replication.fetching.reconciliation import OutOfRange, out_of_range
 from kavka.replication.repair.decisions import (
     AfterReplacement,
@@ -14,7 +15,10 @@ from kavka.replication.repair.decisions import (
     after_replacement,
     rebuild_case,
 )
-from kavka.storage.log.compaction_bounds import Bounds
+from kavka.storage.log.compaction_bounds import Bounds, StoredBounds
+from kavka.storage.log.truncation import truncate
+from tests.support.logs import PartitionDir, append
+from tests.support.power_loss_fs import PowerLossFileSystem
 
 PURGED = Bounds(purged_to=11)
 UNKNOWN = Bounds(unknown_to=11)
@@ -38,6 +42,31 @@ def test_records_that_skip_offset_ten(case, hides_deletion, size, own, source, w
     records = memoryview(build_batch([Record(11, 0, b"key", b"value")], base_offset=11))
     assert continuation(log, records, source, was_absent=was_absent) is case
     assert case.hides_deletion is hides_deletion
+
+
+def test_a_gap_that_begins_after_the_last_removed_deletion_needs_no_copy():
+    log = SimpleNamespace(size=1, log_end_offset=10, bounds=SimpleNamespace(value=Bounds()))
+    batches = [build_batch([Record(at, 0, b"key", b"value")], base_offset=at) for at in (10, 12)]
+    records = memoryview(b"".join(batches))
+    assert not continuation(log, records, PURGED, was_absent=False).hides_deletion
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_log_that_was_emptied_keeps_its_new_sources_bounds_through_a_power_loss(seed):
+    """Its old bounds would claim that it has deletions which the source has removed."""
+    fs = PowerLossFileSystem(lambda: 1_000)
+    fs.mkdir("/data")
+    fs.sync_dir("/")
+    log = PartitionDir("/data/orders-0", fs, cleanup_policy=("compact",)).open()
+    append(log, "old")
+    log.bounds.save()
+    truncate(log, 0)
+    log.flush()
+    records = memoryview(build_batch([Record(11, 0, b"key", b"value")], base_offset=11))
+    inherit_bounds(log, records, PURGED)
+    bounds = StoredBounds(fs.crash(Random(seed)), log.directory)
+    bounds.load(12, 0, is_compacted=True)
+    assert bounds.value.complete_from >= PURGED.complete_from
 
 
 @pytest.mark.parametrize(
