@@ -109,13 +109,6 @@ class FetcherManager:
             if not len(fetcher.partitions):
                 self._loop.call_soon(self._close_idle, place)
 
-    def lags(self) -> dict[TopicPartition, int]:
-        """Return the last known lag of each followed partition, in offsets."""
-        lags: dict[TopicPartition, int] = {}
-        for fetcher in self._fetchers.values():
-            lags.update(fetcher.partitions.lags())
-        return lags
-
     def is_caught_up(self, topic_partition: TopicPartition) -> bool:
         """Return whether a partition is being fetched, and has all committed records."""
         place = self._places.get(topic_partition)
