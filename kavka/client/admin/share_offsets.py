@@ -26,12 +26,13 @@ _GROUPS_PER_REQUEST: Final = 5  # a larger request would stall the coordinator
 class ShareOffset(NamedTuple):
     """The progress of a share group in one partition.
 
-    All fields are None until the group first fetches from the partition.
+    The numbers are None until the group first fetches from the partition, and after an error.
     """
 
     start: int | None = None
     leader_epoch: int | None = None
     lag: int | None = None  # records that are neither acknowledged nor archived (KIP-1226)
+    error: KafkaError | None = None
 
 
 ShareOffsets = dict[TopicPartition, ShareOffset]
@@ -73,7 +74,9 @@ def _offsets_of(group: describe.ResponseGroup) -> ShareOffsets | KafkaError:
 
 
 def _offset_of(partition: describe.ResponsePartition) -> ShareOffset:
-    if partition.error_code or partition.start_offset < 0:
+    if partition.error_code:
+        return ShareOffset(error=error_for_code(partition.error_code, partition.error_message))
+    if partition.start_offset < 0:
         return ShareOffset()
     return ShareOffset(
         partition.start_offset,

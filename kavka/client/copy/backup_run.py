@@ -3,6 +3,7 @@
 import asyncio
 import random
 import time
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
@@ -303,9 +304,14 @@ class BackupRun(Copier):
         for name, stored in self._backup.snapshot.groups.items():
             group = groups.get(name, GroupState(False, {}))
             if self._options.groups(name) and isinstance(group, GroupState):
-                present = {self._renamed(tp.topic) for tp in group.offsets if tp.topic in topics}
+                present = defaultdict(set)
+                for tp in (*group.offsets, *group.unreadable):
+                    if tp.topic in topics:
+                        present[self._renamed(tp.topic)].add(tp.partition)
                 for topic in copied.intersection(stored.offsets):
-                    if topic in present:
-                        stored.forget(topic)  # the current offsets are written next
-                    else:
+                    if topic not in present:
                         stored.deleted.setdefault(topic, number)
+                    elif stored.is_share and group.is_share:  # see GroupState.furthest_offset
+                        stored.keep_only(topic, present[topic])
+                    else:
+                        stored.forget(topic)  # the current offsets are written next

@@ -8,6 +8,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Literal
 
+from msgspec.structs import replace
+
 from kavka.client.admin import acls, groups, quotas, topics
 from kavka.client.admin.configs import (
     Change,
@@ -17,7 +19,7 @@ from kavka.client.admin.configs import (
     describe_configs,
 )
 from kavka.client.admin.offsets import list_offsets
-from kavka.client.admin.share_offsets import alter_share_offsets, share_offsets
+from kavka.client.admin.share_offsets import alter_share_offsets
 from kavka.client.admin.users import describe_users
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient, ResponseLost
 from kavka.client.consumer.batches import Fetched
@@ -36,6 +38,7 @@ from kavka.client.copy.model import (
 )
 from kavka.client.copy.reader import ClusterReader
 from kavka.client.copy.report import Report
+from kavka.client.copy.share_groups import describe_share_groups
 from kavka.client.copy.topic_changes import TopicChanges
 from kavka.client.errors import raise_on_error, unwrap
 from kavka.client.routing import PRODUCE_RETRIES, send_to_coordinators, send_to_leaders
@@ -182,22 +185,23 @@ class ClusterSide:
     async def groups(self, wanted: Selector) -> Mapping[str, GroupState | Exception]:
         client = self._client
         listed = [each for each in await groups.list_groups(client) if wanted(each.name)]
-        shared = await share_offsets(client, [g.name for g in listed if g.type == groups.SHARE])
+        share_groups = [each.name for each in listed if each.type == groups.SHARE]
+        shared = await describe_share_groups(client, share_groups)
         committed = await groups.committed_offsets(
             client, [each.name for each in listed if each.name not in shared]
         )
 
-        def offsets(name: str) -> dict[TopicPartition, Commit]:
+        def state_of(name: str) -> GroupState:
             if name in shared:
-                starts = unwrap(shared, name).items()
-                return {tp: Commit(each.start) for tp, each in starts if each.start is not None}
-            return {tp: Commit(c.offset, c.metadata) for tp, c in unwrap(committed, name).items()}
+                return unwrap(shared, name)
+            commits = unwrap(committed, name).items()
+            return GroupState(False, {tp: Commit(c.offset, c.metadata) for tp, c in commits})
 
         states: dict[str, GroupState | Exception] = {}
         for each in listed:
             is_active = each.state in groups.STATES and each.state not in ("Empty", groups.DEAD)
             try:
-                states[each.name] = GroupState(each.name in shared, offsets(each.name), is_active)
+                states[each.name] = replace(state_of(each.name), is_active=is_active)
             except KafkaError as error:
                 states[each.name] = error
         return states

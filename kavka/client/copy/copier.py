@@ -251,10 +251,11 @@ class Copier:
             if isinstance(group, Exception):
                 raise group
             source, written = ours.get(name), self._committed.get(name, {})
-            offsets = source.offsets if isinstance(source, GroupState) else {}
+            if not isinstance(source, GroupState):
+                source = GroupState(False, {})
             copied = {
-                tp._replace(topic=self._renamed(tp.topic)): commit.offset
-                for tp, commit in offsets.items()
+                tp._replace(topic=self._renamed(tp.topic)): source.furthest_offset(tp)
+                for tp in source.offsets
                 if not self._options.new_name or self._options.topics(tp.topic)
             }
             for tp, commit in group.offsets.items():
@@ -595,9 +596,12 @@ class Copier:
         found: GroupState | None,
         pairs: Mapping[TopicPartition, Pair],
     ) -> None:
-        wanted = self._target_offsets(name, group, pairs)
+        _require_readable(group, pairs.keys())
+        wanted = self._target_offsets(name, group, found, pairs)
         if not wanted:
             return
+        if found:
+            _require_readable(found, wanted.keys())
         if found and found.is_active and self._options.mode != "verify":
             raise CopyError(
                 "it is active on the target. Stop its consumers there and copy again, or leave it "
@@ -613,18 +617,36 @@ class Copier:
         self.report.groups.append(name)
 
     def _target_offsets(
-        self, name: str, group: GroupState, pairs: Mapping[TopicPartition, Pair]
+        self,
+        name: str,
+        group: GroupState,
+        found: GroupState | None,
+        pairs: Mapping[TopicPartition, Pair],
     ) -> dict[TopicPartition, Commit]:
         """Return a group's offsets in the copied partitions, none beyond the copied records."""
+        earlier = found.offsets if found and found.is_share else {}
         wanted = {}
         is_lowered = False
+        has_backlog = False
         for tp, commit in group.offsets.items():
-            if pair := pairs.get(tp):
-                end = pair.source.extent.stable
-                is_lowered |= commit.offset > end
-                wanted[pair.target.tp] = Commit(end) if commit.offset > end else commit
+            if not (pair := pairs.get(tp)):
+                continue
+            old = earlier.get(pair.target.tp, commit)
+            is_from_earlier_copy = commit.offset < old.offset <= group.furthest_offset(tp)
+            offset = old.offset if is_from_earlier_copy else commit.offset
+            end = pair.source.extent.stable
+            is_lowered |= offset > end
+            has_backlog |= offset < end
+            wanted[pair.target.tp] = (
+                Commit(end) if offset > end else Commit(offset, commit.metadata)
+            )
         if is_lowered:
             self._note(f"Group {name}: offsets beyond the copied records. It resumes at their end.")
+        if group.is_share and has_backlog and not self._target.is_backup:
+            self._note(
+                f"Group {name}: the acknowledgements above its start offsets, so some finished "
+                "records may be delivered again. None are if the group had no lag at the source."
+            )
         return wanted
 
     def _require_changeable(
@@ -651,6 +673,13 @@ class Copier:
         if self._is_restore_in_place():
             return False  # this would grant again what has been revoked since the backup
         return not self._options.topic_patterns
+
+
+def _require_readable(group: GroupState, tps: Collection[TopicPartition]) -> None:
+    """Raise the error of a partition whose offset is unknown, lest it count as having none."""
+    for tp, error in group.unreadable.items():
+        if tp in tps:
+            raise error
 
 
 def _unlimited(topic: TopicState) -> TopicState:

@@ -93,6 +93,17 @@ class GroupState(msgspec.Struct):
     is_share: bool
     offsets: dict[TopicPartition, Commit]
     is_active: bool = False
+    # Only a cluster's share groups have the rest.
+    finished_counts: dict[TopicPartition, int] = {}  # offsets that need no further delivery
+    unreadable: dict[TopicPartition, KafkaError] = {}  # these may have an offset too
+
+    def furthest_offset(self, tp: TopicPartition) -> int:
+        """Return the highest offset that this or an earlier copy can have given the group.
+
+        A share group's copy goes on at the end offset if it has no lag. That is above the start
+        offset that the source reports once new records have arrived.
+        """
+        return max(self.offsets[tp].offset, self.finished_counts.get(tp, 0))
 
 
 class Access(msgspec.Struct):

@@ -1,0 +1,204 @@
+"""Copies of share groups, which repeat no more jobs than they must, and skip none."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+from confluent_kafka import AcknowledgeType, ShareConsumer
+
+from kavka.cli.connection import ConnectionOptions
+from kavka.client.admin.share_offsets import ShareOffset, alter_share_offsets, share_offsets
+from kavka.client.copy import share_groups
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.topics import TopicPartition
+from tests.copying.helpers import copy, create, fill, must, producer, purge, refusal, send
+from tests.support.broker_process import wait_for
+from tests.support.kafka_node import KafkaNode
+
+MAY_REPEAT = "some finished records may be delivered again"
+
+
+def progress(broker, name) -> ShareOffset:
+    """Return the progress of the group ``name`` in the topic of that name."""
+    options = ConnectionOptions(broker.bootstrap, None, {})
+    return options.run(lambda client: share_offsets(client, [name]))[name][TopicPartition(name, 0)]
+
+
+def set_start(broker, name, offset) -> None:
+    options = ConnectionOptions(broker.bootstrap, None, {})
+    options.run(lambda client: alter_share_offsets(client, name, {TopicPartition(name, 0): offset}))
+
+
+def copy_group(source, target, name, *options) -> str:
+    """Copy the topic and the group ``name``, and return what the report lists as not copied."""
+    return " ".join(copy(source, target, "--topic", name, "--group", name, *options)["not_copied"])
+
+
+@contextmanager
+def changed_progress(monkeypatch, broker, change) -> Iterator[None]:
+    """Pass each partition's progress through ``change`` when a copy has read it from a broker."""
+
+    async def read(client, names):
+        found = await share_offsets(client, names)
+        if broker.port not in {each.port for each in (await client.brokers()).values()}:
+            return found
+        return {name: {tp: change(o) for tp, o in each.items()} for name, each in found.items()}
+
+    with monkeypatch.context() as patch:
+        patch.setattr(share_groups, "share_offsets", read)
+        yield
+
+
+def like_kafka(offset: ShareOffset) -> ShareOffset:
+    """Return the progress with a start offset that is one acknowledgement of ten records behind."""
+    return offset._replace(start=offset.start - 10)
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+def test_finished_group_goes_on_at_the_end(old, new, topic, tmp_path, monkeypatch, has_backup):
+    def run(*options):
+        if has_backup:
+            copy_group(old, tmp_path, topic, *options)
+        return copy_group(tmp_path if has_backup else old, new, topic, *options)
+
+    fill(old, topic)
+    set_start(old, topic, 20)
+    with changed_progress(monkeypatch, old, like_kafka):
+        assert MAY_REPEAT not in run()
+        assert progress(new, topic).start == 20
+        send(producer(old), topic, range(5))
+        assert MAY_REPEAT in run()
+        assert progress(new, topic).start == 20
+        run("--verify")
+
+
+def test_job_that_arrives_after_the_lag_was_read_is_not_skipped(old, new, topic, monkeypatch):
+    def then_produce(offset):
+        send(producer(old), topic, [1])
+        return like_kafka(offset)
+
+    fill(old, topic)
+    set_start(old, topic, 20)
+    with changed_progress(monkeypatch, old, then_produce):
+        copy_group(old, new, topic)
+    assert progress(new, topic).start <= 20
+
+
+def test_group_that_has_done_more_on_the_target_is_refused(old, new, topic, monkeypatch):
+    fill(old, topic)
+    set_start(old, topic, 15)
+    with changed_progress(monkeypatch, old, like_kafka):
+        assert MAY_REPEAT in copy_group(old, new, topic)
+        assert progress(new, topic).start == 5
+        set_start(new, topic, 16)
+        assert "5 at the source, and 16 on the target" in refusal(old, new, "--topic", topic)
+
+
+def test_backup_follows_a_group_that_is_rewound(old, new, topic, tmp_path):
+    fill(old, topic)
+    for offset in (20, 5):
+        set_start(old, topic, offset)
+        copy_group(old, tmp_path, topic)
+    copy_group(tmp_path, new, topic)
+    assert progress(new, topic).start == 5
+
+
+def test_unreadable_start_offset_is_read_again(old, new, topic, monkeypatch):
+    errors = [ShareOffset(error=KafkaError(ErrorCode.LEADER_NOT_AVAILABLE))]
+    fill(old, topic)
+    set_start(old, topic, 7)
+    with changed_progress(monkeypatch, old, lambda offset: errors.pop() if errors else offset):
+        copy_group(old, new, topic)
+    assert progress(new, topic).start == 7
+
+
+# -- Apache Kafka as the source -------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def kafka(tmp_path_factory):
+    settings = {
+        "offsets.topic.num.partitions": "1",
+        "share.coordinator.state.topic.num.partitions": "1",
+        "share.coordinator.state.topic.replication.factor": "1",
+        "share.coordinator.state.topic.min.isr": "1",
+    }
+    node = KafkaNode(tmp_path_factory.mktemp("kafka"), settings, "4.4")
+    try:
+        yield node.start()
+    finally:
+        node.stop()
+
+
+def worker(kafka, name):
+    """Create the topic ``name``, and return a member of the share group of that name."""
+    create(kafka, name)
+    must(kafka, f"configs alter --group {name} --add-config share.auto.offset.reset=earliest")
+    return member(kafka, name)
+
+
+@contextmanager
+def member(kafka, name) -> Iterator[ShareConsumer]:
+    settings = {"bootstrap.servers": kafka.bootstrap, "group.id": name}
+    consumer = ShareConsumer(settings | {"share.acknowledgement.mode": "explicit"})
+    try:
+        consumer.subscribe([name])
+        yield consumer
+    finally:
+        consumer.close()
+
+
+def take_new_jobs(kafka, consumer, name, count) -> list:
+    send(producer(kafka, linger_ms=1000), name, range(count))
+    jobs = wait_for("jobs", lambda: list(consumer.poll(1)))
+    assert len(jobs) == count
+    return jobs
+
+
+def finish(consumer, jobs, released=()) -> None:
+    for job in jobs:
+        kind = AcknowledgeType.RELEASE if job.offset() in released else AcknowledgeType.ACCEPT
+        consumer.acknowledge(job, kind)
+    consumer.commit_sync(60)
+
+
+@pytest.mark.long
+@pytest.mark.java
+def test_kafkas_finished_jobs_are_not_repeated(kafka, new, topic):
+    with worker(kafka, topic) as consumer:
+        for _ in range(2):
+            finish(consumer, take_new_jobs(kafka, consumer, topic, 100))
+    start, _, lag, _ = progress(kafka, topic)
+    assert (start, lag) == (100, 0)
+    assert MAY_REPEAT not in copy_group(kafka, new, topic)
+    assert progress(new, topic).start == 200
+
+    send(producer(kafka), topic, range(5))
+    for options in ((), ("--verify",)):
+        copy_group(kafka, new, topic, *options)
+    assert progress(new, topic).start == 200
+
+
+@pytest.mark.long
+@pytest.mark.java
+def test_kafkas_released_job_is_not_skipped(kafka, new, topic):
+    with worker(kafka, topic) as consumer:
+        finish(consumer, take_new_jobs(kafka, consumer, topic, 100), released=[40])
+    assert MAY_REPEAT in copy_group(kafka, new, topic)
+    assert progress(new, topic).start <= 40
+
+
+@pytest.mark.long
+@pytest.mark.java
+def test_jobs_deleted_while_in_flight_do_not_hide_a_lag(kafka, new, topic):
+    with worker(kafka, topic) as slow:
+        deleted = take_new_jobs(kafka, slow, topic, 100)
+        send(producer(kafka), topic, range(100))
+        purge(kafka, topic, 200)
+        with member(kafka, topic) as fast:
+            later = take_new_jobs(kafka, fast, topic, 100)
+            finish(slow, deleted)
+            finish(fast, later)
+    send(producer(kafka), topic, range(100))  # no lag, if Kafka counted the deleted jobs
+    copy_group(kafka, new, topic)
+    assert progress(new, topic).start <= 300
