@@ -79,7 +79,9 @@ def instance() -> None:
     default="default",
     show_default=True,
     help="Settings profile. managed has the ports of a hosted Kafka service, with SASL_SSL on "
-    "9093, and requires --user. strict has that service's restrictions.",
+    "9093, and requires --user. strict has only that service's restrictions, without its ports, "
+    "the password for --context and ZooKeeper's ACLs. For all of these, use --profile managed "
+    "--set profile=strict.",
 )
 @click.option(
     "--public",
