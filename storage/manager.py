@@ -150,6 +150,9 @@ class LogManager:
         """
         try:
             await self._start(topic_config, topic_ids or {})
+        except asyncio.CancelledError:
+            self.directories.restore_clean_marks()
+            raise
         except Exception:
             await self.directories.store_failures()
             raise

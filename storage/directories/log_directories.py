@@ -399,6 +399,18 @@ class LogDirectories:
             except OSError as error:
                 self.failed(directory, error)
 
+    def restore_clean_marks(self) -> None:
+        """Undo :meth:`begin_writing` for a start that is stopped before any append. *Blocks.*
+
+        Without its marker, a directory would seem to have lost writes after a reboot.
+        """
+        if self._loop is None:  # the markers are still there
+            return
+        for directory in self.online():
+            if directory.was_clean:
+                with contextlib.suppress(OSError):  # the next start runs log recovery
+                    directory.mark_clean()
+
     @property
     def loop(self) -> asyncio.AbstractEventLoop:
         """The event loop that owns the logs, available after :meth:`begin_writing`."""
