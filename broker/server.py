@@ -33,6 +33,7 @@ from kavka.runtime.clock import SystemClock
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.log_output import flush_log, print_line
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.stop_signals import StopSignals
 from kavka.runtime.supervision import FatalError, handling_fatal_errors, start_essential
 from kavka.storage.directories.meta import FATAL_SIGNAL, LogDirectoryError
 
@@ -209,7 +210,7 @@ def run(
     while_serving: WhileServing | None = None,
     link: Supervised | None = None,
 ) -> int:
-    """Run a broker until SIGTERM or SIGINT, and return the exit status."""
+    """Run a broker until a stop signal, and return the exit status."""
     gc.disable()  # until the long-lived objects have been created
     sys.setswitchinterval(_SWITCH_SECONDS)
     link = link or Supervised()
@@ -233,15 +234,20 @@ async def _serve_supervised(
 ) -> int:
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
-    for number in platform.STOP_SIGNALS:
-        platform.add_signal_handler(loop, number, _on_signal, loop, stop, number)
+    signals = StopSignals(stop.set)
     if link.watch is not None:
         link.watch(stop)
     try:
         with handling_fatal_errors(_limit_shutdown):
-            return await _serve(config, while_serving, stop, link.console)
+            status = await _serve(config, while_serving, stop, link.console)
     finally:  # the process may still wait for threads, such as those of a failed log recovery
         platform.remove_signal_handler(loop, signal.SIGTERM)
+    if not status:
+        signals.end_if_hung_up()
+    if status is None:  # log recovery cannot be cancelled, so the next start repeats it
+        flush_log()
+        os._exit(0)
+    return status
 
 
 def _limit_shutdown(error: FatalError) -> None:
@@ -261,7 +267,8 @@ async def _serve(
     while_serving: WhileServing | None,
     stop: asyncio.Event,
     held: Sequence[socket.socket],
-) -> int:
+) -> int | None:
+    """Serve until ``stop`` is set. Return the exit status, or None if it interrupted the start."""
     from kavka.broker.process_watch import watch_process  # an embedded broker does not need it
 
     server = Server(config, world=World(producer_ids_from_clock=True))
@@ -273,9 +280,7 @@ async def _serve(
     try:
         if not await _run_until(stop, server.start(load_seconds=_LOAD_SECONDS)):
             await console.stop()
-            # Log recovery cannot be cancelled. As after a crash, the next start repeats it.
-            flush_log()
-            os._exit(0)
+            return None
     except Exception:
         await console.stop()
         raise
@@ -307,6 +312,7 @@ async def _serve(
     await _run_until(stop, server.failed.wait())
     for task in tasks:
         task.cancel()
+    await asyncio.wait(tasks)  # they record the stop, which the broker must be there to finish
     await console.stop()
     await server.stop()
     return 1 if server.failed.is_set() else 0
@@ -321,15 +327,6 @@ def _record_fatal_signals(broker: "Broker", disk: "FileSystem") -> None:
             file = disk.open(os.path.join(directory.path, FATAL_SIGNAL), write=True, create=True)
             disk.truncate(file, 0)
             faulthandler.enable(file)
-
-
-def _on_signal(
-    loop: asyncio.AbstractEventLoop, stop: asyncio.Event, number: signal.Signals
-) -> None:
-    log.info("Received a stop signal signal=%s", number.name)
-    stop.set()
-    # A second signal ends the process without a clean shutdown.
-    platform.remove_signal_handler(loop, number)
 
 
 async def _run_until(stop: asyncio.Event, work: Coroutine[Any, Any, object]) -> bool:

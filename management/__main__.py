@@ -7,7 +7,6 @@ has bound, and exits when the broker does.
 import asyncio
 import gc
 import os
-import signal
 import socket
 import sys
 import threading
@@ -18,7 +17,7 @@ from kavka.audit.files import CONSOLE_AUDIT_FILE, add_audit_file
 from kavka.config.option import ConfigError
 from kavka.config.volumes import main_directory
 from kavka.management import startup
-from kavka.runtime import log_format
+from kavka.runtime import log_format, platform
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.management")
@@ -33,7 +32,7 @@ def main() -> int:
             file=sys.stderr,
         )
         return 2
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C also reaches the broker, which stops us
+    platform.ignore_terminal_signals()
     params = startup.read(sys.stdin.buffer)
     log_format.set_up(params.config.get_str("log.level"))
     add_audit_file(main_directory(params.config.log_dirs), CONSOLE_AUDIT_FILE)

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache, lru_cache, partial
 from importlib import import_module
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeAlias
 from weakref import WeakSet
 
 if TYPE_CHECKING:
@@ -583,7 +583,7 @@ STOP_SIGNALS: Final = tuple(
 )
 """The signals that request a clean shutdown. SIGBREAK is the one that Windows programs can send."""
 
-# Only instances use these. Windows has neither, but must import their code to report that.
+# Windows has neither, but must import the code of instances to report that it cannot run them.
 SIGHUP: Final[signal.Signals] = getattr(signal, "SIGHUP", signal.SIGTERM)
 SIGUSR1: Final[signal.Signals] = getattr(signal, "SIGUSR1", signal.SIGTERM)
 
@@ -635,6 +635,43 @@ def remove_signal_handler(loop: "AbstractEventLoop", number: int) -> None:
         signal.signal(number, default)
     if number == signal.SIGTERM:
         exit_on_sigterm()
+
+
+def server_stop_signals() -> tuple[signal.Signals, ...]:
+    """Return :data:`STOP_SIGNALS`, and SIGHUP if that would otherwise kill this process.
+
+    It would not under ``nohup``, or in a container's first process.
+    """
+    is_default = hasattr(signal, "SIGHUP") and signal.getsignal(SIGHUP) is signal.SIG_DFL
+    return (*STOP_SIGNALS, SIGHUP) if is_default and os.getpid() != 1 else STOP_SIGNALS
+
+
+def stop_signal_for(pid: int) -> signal.Signals:
+    """Return the signal with which a supervisor stops the process ``pid``.
+
+    At a reboot, a broker also gets SIGTERM from the system, and a second one forces its exit.
+    SIGHUP never does, but it kills a process without a handler, such as an older release's broker.
+    """
+    with contextlib.suppress(OSError), open(f"/proc/{pid}/status", "rb") as status:
+        for line in status:
+            if line.startswith(b"SigCgt:"):
+                handled = int(line.split()[1], 16)  # a bit for each signal, from signal 1
+                return SIGHUP if handled & (1 << (SIGHUP - 1)) else signal.SIGTERM
+    return signal.SIGTERM
+
+
+def ignore_terminal_signals() -> None:
+    """Ignore Ctrl-C and a closed terminal in a helper, whose broker gets them too and stops it."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    if hasattr(signal, "SIGHUP"):
+        signal.signal(SIGHUP, signal.SIG_IGN)
+
+
+def end_by_signal(number: int) -> NoReturn:
+    """End this process at once, as if it had no handler for the signal ``number``."""
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)
+    os._exit(128 + number)  # the kernel drops the signal in a container's first process
 
 
 def exit_on_sigterm() -> None:

@@ -18,7 +18,7 @@ class StopRequest:
         self.is_set = False
         self._wakeup = threading.Lock()
         self._wakeup.acquire()
-        for number in platform.STOP_SIGNALS:
+        for number in platform.server_stop_signals():
             signal.signal(number, lambda *_: self.set())
 
     def set(self) -> None:

@@ -158,6 +158,8 @@ class Supervisor:
         started directly by a console would inherit that priority.
         """
         self._woken.set()
+        if self._stopping:  # at a reboot, SIGHUP follows SIGTERM, and a new process would miss both
+            return
         for each in self._folder.home.all():
             folder = self._folder.home.folder(each.id)
             if each.work is not None and not is_supervised(folder):

@@ -31,7 +31,8 @@ _NICE: Final = 10  # the broker has priority when the two share a core
 
 def main() -> None:
     """Run cleaning jobs until standard input is closed."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the broker too, which stops us
+    platform.ignore_terminal_signals()
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # likewise; an exit would count as a crash
     platform.lower_priority(_NICE)
     output = os.fdopen(os.dup(1), "wb")
     os.dup2(2, 1)  # stray prints must not corrupt the result stream

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import FrameType
 from typing import Final
@@ -47,8 +48,8 @@ class LocalCluster:
         def note(number: int, frame: FrameType | None) -> None:
             self._stopping = True
 
-        signal.signal(signal.SIGTERM, note)
-        signal.signal(signal.SIGINT, note)
+        for number in platform.server_stop_signals():
+            signal.signal(number, note)
 
     def start_zookeeper(self, first_port: int, servers: int) -> str:
         """Start one ZooKeeper server or an ensemble, and return ``zookeeper.connect``."""
@@ -156,13 +157,14 @@ class LocalCluster:
         """Stop all brokers in parallel, and then ZooKeeper."""
         for process in self._brokers.values():
             if process.poll() is None:
-                process.send_signal(signal.SIGTERM)
+                process.send_signal(platform.stop_signal_for(process.pid))
         deadline = time.monotonic() + STOP_SECONDS
         for name, process in self._brokers.items():
             try:
                 process.wait(max(0.0, deadline - time.monotonic()))
             except subprocess.TimeoutExpired:
-                click.echo(f"{name} did not stop in time and was killed", err=True)
+                with suppress(OSError):  # the terminal may be closed
+                    click.echo(f"{name} did not stop in time and was killed", err=True)
                 process.kill()
                 process.wait()
         for server in self._zookeepers:

@@ -151,7 +151,7 @@ def _expand_abbreviation(token: str) -> str:
 )
 @grouped_options(settings=_SettingOptions, for_tests=_TestOptions)
 def serve(settings: _SettingOptions, for_tests: _TestOptions, ephemeral: bool) -> int:
-    """Run a broker until it receives SIGTERM or SIGINT.
+    """Run a broker until it receives SIGTERM, SIGINT or SIGHUP.
 
     By default the broker listens on 127.0.0.1:9092 and stores its data in ./kavka-data. Settings
     can also come from environment variables, such as KAVKA_CFG_LOG_DIRS for log.dirs. To list all

@@ -90,7 +90,7 @@ def _local_address(server: "Server") -> str:
 
 
 def _print_kafkas_phrases(server: "Server") -> None:
-    with contextlib.suppress(BrokenPipeError):  # the reader of stdout may have exited
+    with contextlib.suppress(OSError):  # the reader of stdout, or its terminal, may be gone
         print(
             f"In Kafka's words: [KafkaServer id={server.broker.node_id}] started "
             "(kafka.server.KafkaServer); Transitioning from RECOVERY to RUNNING; "

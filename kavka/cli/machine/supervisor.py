@@ -12,6 +12,7 @@ error. Two pipes connect them:
 import asyncio
 import json
 import os
+import signal
 import socket
 import sys
 from collections.abc import Mapping, Sequence
@@ -26,6 +27,7 @@ from kavka.runtime import children, platform
 from kavka.runtime.backoff import backoff
 from kavka.runtime.log_output import print_line
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.stop_signals import StopSignals
 
 log = get_logger("kavka.supervisor")
 
@@ -34,10 +36,12 @@ _MISSED_HEARTBEATS: Final = 12  # counted, not timed, because the whole machine 
 _BACKOFF: Final = 0.5
 _BACKOFF_MAX: Final = 5.0  # health probes wait this long for the first broker
 _STABLE_SECONDS: Final = 60.0  # uptime after which the backoff is reset
+# A broker ends by SIGHUP after a clean stop, and by SIGTERM before its start or after its stop.
+_STOPPED: Final = (0, -platform.SIGHUP, -signal.SIGTERM)
 
 
 def run(configs: Mapping[int, BrokerConfig], duties: Mapping[str, object]) -> int:
-    """Run the brokers until SIGTERM or SIGINT, and return the exit status. Raises ConfigError.
+    """Run the brokers until a stop signal, and return the exit status. Raises ConfigError.
 
     ``duties`` holds the first broker's arguments for :func:`kavka.cli.machine.serving.run`.
     """
@@ -57,8 +61,7 @@ class _Supervisor:
         self._status = 0
 
     async def run(self) -> int:
-        for number in platform.STOP_SIGNALS:
-            platform.add_signal_handler(asyncio.get_running_loop(), number, self._on_signal)
+        signals = StopSignals(self._on_signal, self._force)
         try:
             console = await hold_console(self._configs[self._first])
         except ListenError as error:
@@ -67,12 +70,16 @@ class _Supervisor:
         async with asyncio.TaskGroup() as tasks:
             for node in self._configs:
                 tasks.create_task(self._keep_running(node, console if node == self._first else ()))
+        if not self._status:
+            signals.end_if_hung_up()
         return self._status
 
     def _on_signal(self) -> None:
         if not self._stopping.is_set():
             self._stop()
-            return
+
+    def _force(self, _: int) -> None:
+        self._status = 1
         for process in self._processes.values():
             with suppress(ProcessLookupError):
                 process.kill()
@@ -90,7 +97,7 @@ class _Supervisor:
             began = loop.time()
             status = await self._run_once(node, console)
             if self._stopping.is_set():
-                self._status |= status != 0
+                self._status |= status not in _STOPPED
             elif status > 0 and node not in self._ready_lines:
                 log.critical("A broker cannot start, for the reason above broker=%d", node)
                 self._status = 1
