@@ -52,6 +52,16 @@ class AdminFence:
             self._rejoined_at = self._clock.monotonic()
         self.broker_epoch = broker_epoch
 
+    async def lift(self) -> bool:
+        """Admit the open connections again, as a test cluster does between tests.
+
+        Return False instead if the broker has yet to register again, which would fence them.
+        """
+        if not await self._are_registered({self._node_id: self.broker_epoch}):
+            return False
+        self._rejoined_at = -math.inf
+        return True
+
     def check_age(self, connected_at: float) -> None:
         """Raise StaleConnection if a connection is older than the latest registration."""
         if connected_at < self._rejoined_at:
@@ -107,13 +117,16 @@ class AdminFence:
 
     async def _is_current(self, connection: "Connection") -> bool:
         epochs = {**_forwarder_of(connection), self._node_id: self.broker_epoch}
+        return await self._are_registered(epochs) and connection.since >= self._rejoined_at
+
+    async def _are_registered(self, epochs: dict[int, int]) -> bool:
         expected = {znodes.broker_path(broker_id): epoch for broker_id, epoch in epochs.items()}
         try:
             stats = await read_stats(self._store, [*expected])
         except StoreError:  # the session has ended
             return False
         stored = {path: stat.czxid for path, stat in stats.items()}
-        return stored == expected and connection.since >= self._rejoined_at
+        return stored == expected
 
 
 def _forwarder_of(connection: object) -> dict[int, int]:

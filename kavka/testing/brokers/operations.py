@@ -372,6 +372,15 @@ async def delete_expired(brokers: Sequence["Broker"]) -> None:
         await run_on(broker, broker.logs.maintenance.check_retention())
 
 
+async def lift_admin_fences(brokers: Sequence["Broker"]) -> bool:
+    """Let open connections make admin writes. Return False if a broker has yet to register."""
+    for broker in brokers:
+        fence = broker.dispatcher.admin_fence
+        if fence is not None and not await run_on(broker, fence.lift()):
+            return False
+    return True
+
+
 async def delete_all_topics(brokers: Sequence["Broker"]) -> None:
     """Delete all topics, including the internal ones that store groups and transactions."""
     broker = brokers[0]
