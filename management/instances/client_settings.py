@@ -59,7 +59,10 @@ def write_internal(folder: Path, instance: Instance, password: str) -> None:
 
 
 def write_public(folder: Path, instance: Instance, authorities: list[bytes]) -> None:
-    """Write the files in ``certs/public``, for clients that trust the ``authorities``."""
+    """Write the files in ``certs/public``, for clients that trust the ``authorities``.
+
+    Each trust store also gets the CAs of its namesake in ``certs``, such as a rotation's next one.
+    """
     from cryptography import x509
 
     from kavka.security.tls import client_trust, generate  # slow to import
@@ -69,7 +72,8 @@ def write_public(folder: Path, instance: Instance, authorities: list[bytes]) -> 
     generator = generate.CertificateGenerator(datetime.now(UTC), generate.DAYS, os.urandom)
     trusted = [x509.load_der_x509_certificate(bytes(each)) for each in authorities]
     for store in generate.trust_files(generator, trusted, generate.PUBLIC_TRUST_PASSWORD):
-        write_file(directory / store.name, client_trust.keeping_authorities(directory, store).data)
+        complete = client_trust.keeping_authorities(folder / CERTIFICATES, store)
+        write_file(directory / store.name, complete.data)
     for file in _public_files(folder, instance, _stored_password(folder, instance)):
         _write(folder, instance, file)
 

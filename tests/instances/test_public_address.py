@@ -11,6 +11,9 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Node
 from kavka.management.instances.security import Login, java_client_file
 from kavka.management.instances.states import State
+from kavka.security.tls.client_trust import TRUST_FILES, add_authorities
+from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
+from kavka.security.tls.stores import read_trusted
 from tests.instances import samples
 from tests.instances.conftest import finish
 from tests.instances.samples import PASSWORD
@@ -68,6 +71,27 @@ def test_copied_files_work_after_a_renewal_and_a_new_password(home, tmp_path):
     stale = [e for e in (*before, *public.iterdir()) if PASSWORD.encode() in e.read_bytes()]
     assert stale == [of_bob]
     assert "client.id=edited" in own.read_text()
+
+
+def test_the_public_files_trust_only_the_served_cas_and_those_of_certs(home, tmp_path):
+    folder = create(home, brokers=1, public_address=PUBLIC)
+    certs = folder.path / "certs"
+    public = client_settings.public_directory(folder.path)
+
+    def trusted(path):
+        return set(read_trusted(path.read_bytes(), PUBLIC_TRUST_PASSWORD))
+
+    for name in ("retired", "next"):
+        assert run("certs", "generate", "--dir", str(tmp_path / name)).returncode == 0
+    current = trusted(certs / "ca.crt")
+    upcoming = trusted(tmp_path / "next/ca.crt")
+    for name in TRUST_FILES:
+        add_authorities(public / name, trusted(tmp_path / "retired/ca.crt"))
+        add_authorities(certs / name, upcoming)
+    operations.edit(folder, operations.InstanceUpdate(public_address=PUBLIC), "me")
+    finish(folder)
+    assert [trusted(public / name) for name in TRUST_FILES] == [current | upcoming] * 4
+    assert status_with(public / "java-client.properties") == 0
 
 
 @pytest.mark.long

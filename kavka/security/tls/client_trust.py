@@ -31,7 +31,7 @@ def add_authorities(path: Path, authorities: Iterable[bytes]) -> None:
 
 
 def keeping_authorities(directory: Path, file: GeneratedFile) -> GeneratedFile:
-    """Return a generated file. A trust store also gets the CAs of the one that it replaces."""
+    """Return a generated file. A trust store gets the CAs of its namesake in ``directory``."""
     if file.name in TRUST_FILES:
         with suppress(OSError, KeyStoreError):  # there is nothing to keep
             earlier = read_trusted((directory / file.name).read_bytes(), PUBLIC_TRUST_PASSWORD)
