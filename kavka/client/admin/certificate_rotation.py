@@ -175,7 +175,25 @@ async def prepare(
     known = [bytes(one) for _, each in listeners for one in each.trusted]
     known += await asyncio.to_thread(_uploaded_authorities, upload)
     authorities = trust_anchors(map(bytes, chains), known)
-    return RotationPlan(own, name_warnings(own, hosts), steps, authorities)
+    warnings = name_warnings(own, hosts) + _root_warnings(authorities)
+    return RotationPlan(own, warnings, steps, authorities)
+
+
+def _root_warnings(authorities: list[bytes]) -> list[str]:
+    """Return a warning if the ``authorities`` lack a root. Java needs none, but OpenSSL does."""
+    found = [describe(each) for each in authorities]
+    missing = {each.issuer for each in found} - {each.subject for each in found}
+    if not missing:
+        return []
+    return [
+        tr(
+            "The root certificate is missing: the chain ends before %(issuers)s. With Kavka's "
+            "client trust stores, librdkafka and Python clients will reject the brokers. Append "
+            "the root to the key store's chain, or pass it with --trust-store, which replaces "
+            "the brokers' trust store",
+            issuers="; ".join(sorted(missing)),
+        )
+    ]
 
 
 def _uploaded_authorities(upload: "Upload") -> list[bytes]:

@@ -81,18 +81,24 @@ def trust_anchors(chains: Iterable[bytes], trusted: Iterable[bytes]) -> list[byt
     Each chain contributes the first of these that is available:
 
     * the chain's self-signed root certificate;
-    * the certificate in ``trusted`` that issued the chain's top certificate;
+    * the certificate in ``trusted`` that issued the chain's top certificate, and its issuers there;
     * the chain's top certificate.
     """
     from cryptography import x509
 
     loaded = {each: x509.load_der_x509_certificate(each) for each in dict.fromkeys(chains)}
     known = {each: x509.load_der_x509_certificate(each) for each in dict.fromkeys(trusted)}
+
+    def issuers_of(certificate: x509.Certificate) -> list[bytes]:
+        names = [certificate.issuer]
+        for name in names:  # grows until it has the root's name
+            names += {e.issuer for e in known.values() if e.subject == name}.difference(names)
+        return [data for data, each in known.items() if each.subject in names]
+
     found: dict[bytes, None] = {}
     for data, certificate in loaded.items():
         if certificate.issuer == certificate.subject:
             found[data] = None
         elif not any(each.subject == certificate.issuer for each in loaded.values()):
-            issuers = [e for e, one in known.items() if one.subject == certificate.issuer]
-            found.update(dict.fromkeys(issuers or [data]))
+            found.update(dict.fromkeys(issuers_of(certificate) or [data]))
     return list(found)
