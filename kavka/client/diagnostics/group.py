@@ -22,8 +22,10 @@ from kavka.client.diagnostics.group_observation import (
     observe,
     topic_partition_of,
 )
-from kavka.client.diagnostics.group_progress import MARKERS, Pace
+from kavka.client.diagnostics.group_progress import MARKERS, Gap, Pace
+from kavka.client.diagnostics.group_rebalances import is_repeating
 from kavka.client.diagnostics.health import DEAD_LETTER_ADVICE
+from kavka.protocol.messages.k30004_describe_rebalances import RebalanceDescription
 from kavka.runtime.texts import join, tr
 
 if TYPE_CHECKING:
@@ -248,24 +250,14 @@ def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
         for each in found.rebalances or ()
         if found.at_ms - each.time_ms < _RECENT_SECONDS * 1000
     ]
-    if len(recent) > _REBALANCES_MANY:
-        last = recent[-1]
-        reason = last.reason
-        if last.client_id:
-            reason = tr(
-                "%(reason)s (client %(client)s at %(host)s)",
-                reason=reason,
-                client=last.client_id,
-                host=last.client_host,
-            )
+    are_many = len(recent) > _REBALANCES_MANY
+    members = {each.id for each in found.now.group.members}
+    is_held_up = found.progress.waiting or any(each.is_slow for each in found.progress.paces)
+    if are_many and (is_held_up or is_repeating(recent, members)):
         yield CheckResult(
             _REBALANCES,
             False,
-            tr(
-                "%(count)s rebalances in the last 10 minutes. Latest cause: %(reason)s",
-                count=len(recent),
-                reason=reason,
-            ),
+            _describe_rebalances(recent),
             tr(
                 "Consumers cannot read during a rebalance. If they are being removed for slow "
                 "processing, lower max.poll.records or raise max.poll.interval.ms. Also check for "
@@ -280,7 +272,7 @@ def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
     ):
         # The rebalance has lasted through both samples. A consumer that was still polling would
         # have rejoined in that time.
-        members = format_list(
+        awaited = format_list(
             tr(
                 "%(client_id)s at %(host)s (%(member_id)s)",
                 client_id=e.client_id,
@@ -295,13 +287,19 @@ def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
             tr(
                 "The group is rebalancing (%(state)s) and waiting for %(members)s",
                 state=state,
-                members=members,
+                members=awaited,
             ),
             tr(
                 "That consumer is not polling. Check its log or restart it. If you do nothing, "
                 "the rebalance completes when the consumer's max.poll.interval.ms expires"
             ),
         )
+    elif are_many:
+        advice = tr(
+            "Cannot tell: a rolling deployment looks the same. If there was none, or the number "
+            "keeps growing, check for consumers that keep restarting"
+        )
+        yield CheckResult(_REBALANCES, None, _describe_rebalances(recent), advice)
     elif state in REBALANCING:
         yield CheckResult(
             _REBALANCES, None, tr("The group is rebalancing (%(state)s)", state=state)
@@ -310,6 +308,23 @@ def _check_rebalances(found: GroupObservation) -> Iterator[CheckResult]:
         yield CheckResult(
             _REBALANCES, True, tr("Rebalances in the last 10 minutes: %(count)s", count=len(recent))
         )
+
+
+def _describe_rebalances(recent: Sequence[RebalanceDescription]) -> str:
+    last = recent[-1]
+    reason = last.reason
+    if last.client_id:
+        reason = tr(
+            "%(reason)s (client %(client)s at %(host)s)",
+            reason=reason,
+            client=last.client_id,
+            host=last.client_host,
+        )
+    return tr(
+        "%(count)s rebalances in the last 10 minutes. Latest cause: %(reason)s",
+        count=len(recent),
+        reason=reason,
+    )
 
 
 def _check_rates(found: GroupObservation, *, cause_found: bool) -> CheckResult:
@@ -324,6 +339,17 @@ def _check_rates(found: GroupObservation, *, cause_found: bool) -> CheckResult:
         return CheckResult(_SPEED, False, text, None if cause_found else advice)
     if slow := [each for each in progress.paces if each.is_slow]:
         return CheckResult(_SPEED, False, _describe_growth(found, slow), _scaling_advice(found.now))
+    if progress.doubtful:
+        return CheckResult(
+            _SPEED,
+            None,
+            tr(
+                "Cannot tell: the group makes no progress in %(partitions)s, but its lag may be "
+                "only transaction markers and aborted messages",
+                partitions=format_list(map(str, progress.doubtful)),
+            ),
+            tr("These offsets could not be read. The check needs Read permission on the topic"),
+        )
     reads = sum(each.consumed or 0 for each in progress.paces)
     writes = progress.produced
     is_behind = any(each.is_behind for each in progress.paces)
@@ -563,12 +589,10 @@ def _check_transactions(found: GroupObservation) -> CheckResult:
     for each in found.now.partitions:
         tp = topic_partition_of(each)
         stable = None if tp is None else found.stable.get(tp)
-        if stable is not None and each.end is not None and stable < each.end:
-            held.append((each, stable))
+        if tp is not None and stable is not None and each.end is not None and stable < each.end:
+            held.append((each, stable - (each.offset or 0) - found.gaps.get(tp, Gap()).size))
     at_transaction = [
-        each
-        for each, stable in held
-        if counted_lag(each.lag or 0) and (each.offset or 0) >= stable - MARKERS
+        each for each, readable in held if counted_lag(each.lag or 0) and readable <= MARKERS
     ]
     stalled = set(found.progress.stalled)
     if waiting := [each for each in at_transaction if topic_partition_of(each) in stalled]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from kavka.client.admin.groups import (
     DEAD,
@@ -19,7 +20,8 @@ from kavka.client.admin.quotas import describe_quotas
 from kavka.client.admin.statistics import read_report
 from kavka.client.admin.topics import Topic, describe_topics
 from kavka.client.admin.uncommitted import uncommitted_partitions
-from kavka.client.diagnostics.group_progress import STALL_SECONDS, Progress, Sample, measure
+from kavka.client.diagnostics.group_gaps import find_gaps
+from kavka.client.diagnostics.group_progress import STALL_SECONDS, Gap, Progress, Sample, measure
 from kavka.client.diagnostics.health_checks import Reports
 from kavka.client.errors import unwrap
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -52,6 +54,7 @@ class GroupObservation(msgspec.Struct):
     starts: Mapping[TopicPartition, int] = {}
     stable: Mapping[TopicPartition, int] = {}
     """Last stable offsets (LSO), which ``read_committed`` consumers cannot read past."""
+    gaps: Mapping[TopicPartition, Gap] = {}
     rebalances: list[RebalanceDescription] | None = None
     awaited: list[AwaitedMember] = []
     """Members that the current rebalance is waiting for."""
@@ -88,12 +91,14 @@ async def observe(
     starts = await list_offsets(cluster, dict.fromkeys(_partitions(known), EARLIEST))
     sampler = _Sampler(cluster, name, sender)
     first = await sampler.take()
-    before = first.lag
-    is_unsettled = before.total or before.group.state in REBALANCING
-    if not is_unsettled or first.is_abandoned:
+    if _is_settled(first.lag) or first.is_abandoned:
         seconds = 0.0
     samples = [first, *await sampler.follow(seconds)]
-    now = samples[-1].lag
+    gaps = await find_gaps(cluster, first, samples[-1])
+    before = _without_gaps(first.lag, gaps)
+    now = _without_gaps(samples[-1].lag, gaps)
+    if _is_settled(before):
+        seconds = 0.0
     tps = _partitions(now)
     stall_ms = int((time.time() - STALL_SECONDS) * 1000)
     recent = await list_offsets(cluster, dict.fromkeys(tps, stall_ms)) if seconds else {}
@@ -110,9 +115,10 @@ async def observe(
         before=before,
         now=now,
         seconds=seconds,
-        progress=measure(samples, _offsets(recent), _offsets(stable)),
+        progress=measure(samples, _offsets(recent), _offsets(stable), gaps),
         starts=_offsets(starts),
         stable=_offsets(stable),
+        gaps=gaps,
         rebalances=None if history is None else history.rebalances,
         awaited=[] if history is None else history.awaited,
         never=_never_read(topics, set(tps)),
@@ -122,6 +128,22 @@ async def observe(
         topics=topics,
         reports=reports,
     )
+
+
+def _is_settled(found: GroupLag) -> bool:
+    return not found.total and found.group.state not in REBALANCING
+
+
+def _without_gaps(found: GroupLag, gaps: Mapping[TopicPartition, Gap]) -> GroupLag:
+    """Return a group's lag without the offsets that no consumer receives."""
+
+    def reduced(row: PartitionLag) -> PartitionLag:
+        tp = topic_partition_of(row)
+        if tp is None or tp not in gaps or row.lag is None:
+            return row
+        return replace(row, lag=max(row.lag - gaps[tp].size, 0))
+
+    return replace(found, partitions=[reduced(row) for row in found.partitions])
 
 
 class _Sampler:

@@ -72,6 +72,13 @@ class Pace(NamedTuple):
         return self.is_behind and self.consumed < _SLOW_RATIO * self.produced
 
 
+class Gap(NamedTuple):
+    """The offsets after a commit that no consumer receives: markers and aborted records."""
+
+    size: int = 0
+    may_continue: bool = False  # the rest of the lag could not be read, and may be such offsets too
+
+
 class Progress(NamedTuple):
     """The findings about a group's progress."""
 
@@ -80,17 +87,23 @@ class Progress(NamedTuple):
     stalled: Sequence[TopicPartition] = ()
     is_complete: bool = False  # every consumer that had lag has advanced
     is_stopped: bool = False  # the group has neither members nor self-assigned consumers
+    waiting: Sequence[TopicPartition] = ()  # with old records and no progress, for whatever reason
+    doubtful: Sequence[TopicPartition] = ()  # stalled, unless their lag holds no records
+
+
+_NO_GAPS: Final[Mapping[TopicPartition, Gap]] = {}
 
 
 def measure(
     samples: Sequence[Sample],
     recent: Mapping[TopicPartition, int],
     stable: Mapping[TopicPartition, int],
+    gaps: Mapping[TopicPartition, Gap] = _NO_GAPS,
 ) -> Progress:
     """Judge a group's progress.
 
     ``recent`` has each partition's first offset of the last :data:`STALL_SECONDS`, or -1 if all
-    records are older. ``stable`` has the last stable offsets.
+    records are older. ``stable`` has the last stable offsets, and ``gaps`` the known gaps.
     """
     first = samples[0]
     last = samples[-1]
@@ -98,17 +111,19 @@ def measure(
         return Progress(is_stopped=last.is_abandoned)
     known = [tp for tp in last.positions if all(tp in each.positions for each in samples)]
     moved = {tp for tp in known if last.positions[tp].offset > first.positions[tp].offset}
-    lagging = {tp for tp in known if first.positions[tp].offset < first.positions[tp].end}
+    skipped = {tp: gaps.get(tp, Gap()).size for tp in known}
+    lagging = {
+        tp for tp in known if first.positions[tp].offset + skipped[tp] < first.positions[tp].end
+    }
     consumers = _by_consumer(last, known)
-    paces = [_pace(samples, tps, stable) for tps in consumers if moved.intersection(tps)]
-    overdue = [tp for tp in known if _is_overdue(first, last, tp, recent, stable)]
+    paces = [_pace(samples, tps, stable, skipped) for tps in consumers if moved.intersection(tps)]
+    overdue = [tp for tp in known if _is_overdue(first, last, tp, recent, stable, skipped[tp])]
     # A consumer can work through its backlog one partition at a time.
     busy = {last.positions[tp].member for tp in moved.intersection(overdue)}
-    stalled = [
-        tp
-        for tp in overdue
-        if last.positions[tp].member not in busy and _had_time_to_commit(samples, tp)
-    ]
+    unserved = [tp for tp in overdue if last.positions[tp].member not in busy]
+    in_doubt = {tp for tp, gap in gaps.items() if gap.may_continue}
+    waiting = [tp for tp in unserved if tp not in in_doubt]
+    stalled = [tp for tp in waiting if _had_time_to_commit(samples, tp)]
     is_idle = not last.lag.group.members and not moved
     # Without the times of commits, only the protocol type shows that there were members.
     has_lost_members = bool(last.lag.group.protocol_type) and not last.committed_at
@@ -119,6 +134,8 @@ def measure(
         stalled,
         is_complete=lagging <= {tp for each in paces for tp in each.partitions},
         is_stopped=last.is_abandoned or is_unattended,
+        waiting=waiting,
+        doubtful=[tp for tp in unserved if tp in in_doubt and _had_time_to_commit(samples, tp)],
     )
 
 
@@ -146,7 +163,10 @@ def _produce_rate(samples: Sequence[Sample], tps: list[TopicPartition]) -> float
 
 
 def _pace(
-    samples: Sequence[Sample], tps: list[TopicPartition], stable: Mapping[TopicPartition, int]
+    samples: Sequence[Sample],
+    tps: list[TopicPartition],
+    stable: Mapping[TopicPartition, int],
+    skipped: Mapping[TopicPartition, int],
 ) -> Pace:
     commits = list(_commits(samples, tps))
     began_at, first_offsets = commits[0]
@@ -158,7 +178,7 @@ def _pace(
     # Records that arrived just before the commit, or are in an open transaction, are no backlog.
     earlier = [each for each in samples if each.at <= ended_at - _DELAY_SECONDS] or samples[:1]
     readable = sum(min(earlier[-1].positions[tp].end, stable.get(tp, math.inf)) for tp in tps)
-    tolerated = produced * _DELAY_SECONDS + MARKERS * len(tps)
+    tolerated = produced * _DELAY_SECONDS + sum(max(skipped[tp], MARKERS) for tp in tps)
     return Pace(tps, consumed, produced, is_behind=readable - last_offsets > tolerated)
 
 
@@ -187,15 +207,16 @@ def _is_overdue(
     tp: TopicPartition,
     recent: Mapping[TopicPartition, int],
     stable: Mapping[TopicPartition, int],
+    skipped: int,
 ) -> bool:
     """Return whether records have waited for :data:`STALL_SECONDS`."""
-    offset = last.positions[tp].offset
+    offset = last.positions[tp].offset + skipped
     old_end = first.positions[tp].end
     first_recent = recent.get(tp, offset)
     if last.at - first.at < STALL_SECONDS and first_recent >= 0:
         old_end = min(old_end, first_recent)
     is_at_open_transaction = stable.get(tp) == offset
-    return old_end - offset > (0 if is_at_open_transaction else MARKERS)
+    return old_end - offset > (0 if skipped or is_at_open_transaction else MARKERS)
 
 
 def _had_time_to_commit(samples: Sequence[Sample], tp: TopicPartition) -> bool:
