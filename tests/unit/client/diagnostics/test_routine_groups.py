@@ -96,8 +96,8 @@ def test_a_lag_that_cannot_be_read_fails_only_if_it_is_large(server, transaction
     with closing(join(server, **{"enable.auto.commit": False})) as consumer:
         consumer.commit(consumer.poll(60), asynchronous=False)
         consumer.pause([TopicPartition("t", 0)])
-        with server.faults.on("Fetch").error("TOPIC_AUTHORIZATION_FAILED"):
-            code, report = doctor(server)
+        server.faults.on("Fetch").error("TOPIC_AUTHORIZATION_FAILED").always()
+        code, report = doctor(server)
     assert (code, words in report) == (status, True), report
 
 
