@@ -646,18 +646,19 @@ def server_stop_signals() -> tuple[signal.Signals, ...]:
     return (*STOP_SIGNALS, SIGHUP) if is_default and os.getpid() != 1 else STOP_SIGNALS
 
 
-def stop_signal_for(pid: int) -> signal.Signals:
+def stop_signal_for(pid: int, default: signal.Signals = signal.SIGTERM) -> signal.Signals:
     """Return the signal with which a supervisor stops the process ``pid``.
 
     At a reboot, a broker also gets SIGTERM from the system, and a second one forces its exit.
     SIGHUP never does, but it kills a process without a handler, such as an older release's broker.
+    Only Linux shows a process's handlers. Other systems get ``default``.
     """
     with contextlib.suppress(OSError), open(f"/proc/{pid}/status", "rb") as status:
         for line in status:
             if line.startswith(b"SigCgt:"):
                 handled = int(line.split()[1], 16)  # a bit for each signal, from signal 1
                 return SIGHUP if handled & (1 << (SIGHUP - 1)) else signal.SIGTERM
-    return signal.SIGTERM
+    return default
 
 
 def ignore_terminal_signals() -> None:
@@ -671,7 +672,7 @@ def end_by_signal(number: int) -> NoReturn:
     """End this process at once, as if it had no handler for the signal ``number``."""
     signal.signal(number, signal.SIG_DFL)
     signal.raise_signal(number)
-    os._exit(128 + number)  # the kernel drops the signal in a container's first process
+    os._exit(128 + number)  # in case the signal is blocked
 
 
 def exit_on_sigterm() -> None:

@@ -1,61 +1,53 @@
 """The signals that stop a server, and the rule for a second one.
 
-At a reboot, every process of a login session gets SIGTERM and SIGHUP. A parent such as ``sudo``
-passes on the SIGTERM that it got too. All of that is one request, and must not force the exit.
+At a reboot, every process of a login session gets SIGTERM and SIGHUP. SIGHUP therefore never
+forces the exit, and supervisors stop their brokers with it (``platform.stop_signal_for``).
 """
 
 import asyncio
 import logging
 import signal
-import time
 from collections.abc import Callable
-from typing import Final
 
 from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.server")
 
-DUPLICATE_SECONDS: Final = 1.0
-"""The time after a SIGTERM in which another one counts as the same request."""
-
 
 class StopSignals:
     """The handler of a server process's stop signals. Create it on the main thread's event loop."""
 
-    def __init__(
-        self, stop: Callable[[], None], force: Callable[[int], None] = platform.end_by_signal
-    ) -> None:
-        """Call ``stop`` for the first signal of each kind, and ``force`` for a repeated one.
+    def __init__(self, stop: Callable[[], None], force: Callable[[], None] | None = None) -> None:
+        """Call ``stop`` for each signal, and ``force`` for a second one. SIGHUP does not count.
 
-        SIGHUP never forces. ``force`` runs in a signal handler, even if the event loop is blocked.
+        Without ``force``, a repeated signal has its default effect, which needs no event loop.
         """
         self._stop = stop
         self._force = force
-        self._received_at: dict[signal.Signals, float] = {}
+        self._loop = asyncio.get_running_loop()
+        self._is_hung_up = False
+        self._is_told_to_stop = False
         for number in platform.server_stop_signals():
-            platform.add_signal_handler(asyncio.get_running_loop(), number, self._on_first, number)
+            platform.add_signal_handler(self._loop, number, self._on_signal, number)
 
     def end_if_hung_up(self) -> None:
         """End the process by SIGHUP if that was its only stop signal. Call it after a clean stop.
 
         A service manager then restarts the service (``RestartForceExitStatus=SIGHUP``).
         """
-        if self._received_at and self._received_at.keys().isdisjoint(platform.STOP_SIGNALS):
+        if self._is_hung_up and not self._is_told_to_stop:
             logging.shutdown()
             platform.end_by_signal(platform.SIGHUP)
 
-    def _on_first(self, number: signal.Signals) -> None:
-        if number in self._received_at:
-            return
-        self._received_at[number] = time.monotonic()
-        if number in platform.STOP_SIGNALS:
-            signal.signal(number, self._on_repeat)
+    def _on_signal(self, number: signal.Signals) -> None:
         log.info("Received a stop signal signal=%s", number.name)
         self._stop()
-
-    def _on_repeat(self, number: int, _: object) -> None:
-        elapsed = time.monotonic() - self._received_at[signal.Signals(number)]
-        is_duplicate = number == signal.SIGTERM and elapsed < DUPLICATE_SECONDS
-        if not is_duplicate:
-            self._force(number)
+        if number not in platform.STOP_SIGNALS:
+            self._is_hung_up = True
+            return
+        if self._force is None:
+            platform.remove_signal_handler(self._loop, number)
+        elif self._is_told_to_stop:
+            self._force()
+        self._is_told_to_stop = True

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import IO, Final
 
-from kavka.runtime.platform import ProcessHandle, lock_file
+from kavka.runtime.platform import SIGHUP, ProcessHandle, lock_file, stop_signal_for
 from kavka.runtime.texts import tr
 
 _SHELL: Final = ("/bin/sh", "-c", 'echo $$ >"$0" && exec "$@"')
@@ -34,6 +34,11 @@ class SupervisedProcess:
     def signal(self, number: signal.Signals) -> None:
         """Send a signal, unless the process has exited."""
         self._handle.send_signal(number)
+
+    def ask_to_stop(self) -> None:
+        """Request a clean stop. An adopted process may be of a release that SIGHUP kills."""
+        is_adopted = self._child is None
+        self.signal(stop_signal_for(self.pid, signal.SIGTERM if is_adopted else SIGHUP))
 
     async def ended(self) -> str:
         """Wait for the process to exit, and return a message such as "exit status 1"."""

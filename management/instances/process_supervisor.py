@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from kavka.management.instances.errors import StartFailed
 from kavka.management.instances.process import SupervisedProcess, find, spawn_or_find
-from kavka.runtime import children, platform
+from kavka.runtime import children
 from kavka.runtime.backoff import backoff
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -188,7 +188,7 @@ class ProcessSupervisor:
         process = self._processes.pop(name, None) or find(self._directory / f"{name}.pid")
         if process is None:
             return
-        process.signal(platform.stop_signal_for(process.pid))
+        process.ask_to_stop()
         try:
             async with asyncio.timeout(STOP_SECONDS):
                 await process.ended()

@@ -1,11 +1,9 @@
 """The stop of several brokers per machine, and of ``kavka cluster up``, at a reboot."""
 
 import signal
-import time
 
 import pytest
 
-from kavka.runtime.stop_signals import DUPLICATE_SECONDS
 from tests.cluster.cluster_up import free_row, up
 from tests.process.lifecycle import launched, serve_command
 from tests.support.broker_process import free_port, wait_for
@@ -59,14 +57,13 @@ def test_a_reboot_during_a_machines_start_is_no_failure(machine):
     await_exit(processes)
 
 
-def test_a_later_second_signal_kills_a_machines_brokers(machine):
+def test_a_second_signal_kills_a_machines_brokers(machine):
     machine.await_output("is ready")
     _, *brokers = family(machine.process.pid)
     send(brokers, signal.SIGSTOP)
     try:
         machine.process.terminate()
         machine.await_output("Stopping all brokers")
-        time.sleep(DUPLICATE_SECONDS)
         machine.process.terminate()
         assert machine.process.wait(60) == 1
         await_exit(brokers)
@@ -84,4 +81,15 @@ def test_a_closed_terminal_stops_a_local_cluster(zookeeper, tmp_path):
             await_exit(processes)
         finally:
             send(processes, signal.SIGKILL)
+    assert clean_directories(tmp_path) == 1
+
+
+def test_a_local_cluster_under_nohup_sends_its_brokers_no_second_sigterm(zookeeper, tmp_path):
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
+    with up(tmp_path, free_row(1), "--brokers", "1", "--zookeeper", zookeeper.chroot()) as process:
+        assert any("The cluster is ready" in line for line in process.stdout)
+        process.terminate()
+        assert process.wait(60) == 0
+    [log] = tmp_path.rglob("broker-*.log")
+    assert "signal=SIGHUP" in log.read_text()
     assert clean_directories(tmp_path) == 1

@@ -1,14 +1,12 @@
 """An instance's stop when all its processes get the signals of a reboot."""
 
 import signal
-import time
 
 import psutil
 import pytest
 
 from kavka.management.instances.process import find
 from kavka.management.instances.states import State
-from kavka.runtime.stop_signals import DUPLICATE_SECONDS
 from tests.instances.conftest import created
 from tests.support.broker_process import wait_for
 from tests.support.cli import run
@@ -77,7 +75,6 @@ def test_a_cluster_stops_cleanly_whenever_its_supervisor_is_signalled(home, turn
         try:
             send(first, *REBOOT)
             wait_for("the stop", lambda: all("stop signal" in each.read_text() for each in logs))
-            time.sleep(DUPLICATE_SECONDS)
             send(second, *REBOOT)
         finally:
             zookeeper.resume()

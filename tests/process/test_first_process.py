@@ -2,7 +2,6 @@
 
 import os
 import sys
-import time
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -10,7 +9,6 @@ import psutil
 import pytest
 
 from kavka.cli.image import layout
-from kavka.runtime.stop_signals import DUPLICATE_SECONDS
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command, unshare
 from tests.support.broker_process import free_port
 
@@ -83,7 +81,6 @@ def test_a_second_sigterm_ends_a_shutdown(tmp_path):
     with first_process(tmp_path, serve_command(patch=IN_SHUTDOWN), "is ready") as (running, first):
         first.terminate()
         running.await_output("held")
-        time.sleep(DUPLICATE_SECONDS)
         first.terminate()
         assert running.process.wait(60) == TERMINATED
 

@@ -7,13 +7,11 @@ import signal
 import subprocess
 import sys
 import termios
-import time
 from contextlib import closing
 
 import pytest
 
 from kavka.runtime import platform
-from kavka.runtime.stop_signals import DUPLICATE_SECONDS
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
@@ -29,6 +27,7 @@ from tests.support.reboot import (
 DEFAULTS = """
 import signal
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
+signal.signal(signal.SIGINT, signal.default_int_handler)
 """
 IN_SHUTDOWN = f"""{DEFAULTS}
 from kavka.storage.manager import LogManager
@@ -69,39 +68,21 @@ def test_sighup_is_never_a_second_signal(tmp_path, first, later, status):
         running.await_output("is ready")
         running.process.send_signal(first)
         running.await_output("held")
-        time.sleep(DUPLICATE_SECONDS)
         running.process.send_signal(later)
         running.release()
         assert running.process.wait(60) == status
     assert clean_directories(tmp_path) == 1
 
 
-def test_a_sigterm_that_a_parent_passes_on_is_no_second_signal(tmp_path):
-    patch = f"""{IN_SHUTDOWN}
-from kavka.runtime import stop_signals
-stop_signals.DUPLICATE_SECONDS = 600
-"""
-    with launched(tmp_path, serve_command(patch=patch)) as running:
-        running.await_output("is ready")
-        running.process.terminate()
-        running.await_output("held")
-        running.process.terminate()
-        running.release()
-        assert running.process.wait(60) == 0
-    assert clean_directories(tmp_path) == 1
-
-
-@pytest.mark.parametrize(
-    ("number", "pause"), [(signal.SIGTERM, DUPLICATE_SECONDS), (signal.SIGINT, 0)]
-)
-def test_an_operators_second_signal_ends_a_blocked_stop(tmp_path, number, pause):
+@pytest.mark.parametrize("numbers", [[signal.SIGTERM], [signal.SIGINT], REBOOT])
+def test_an_operators_second_signal_ends_a_blocked_stop(tmp_path, numbers):
     with launched(tmp_path, serve_command(patch=IN_SHUTDOWN)) as running:
         running.await_output("is ready")
-        running.process.send_signal(number)
+        send(family(running.process.pid), *numbers)
         running.await_output("held")
-        time.sleep(pause)
-        running.process.send_signal(number)
-        assert running.process.wait(60) == -number
+        running.process.send_signal(numbers[0])
+        assert running.process.wait(60) != 0
+    assert not (tmp_path / "data/.kafka_cleanshutdown").exists()
 
 
 def test_nohup_keeps_a_broker_running(tmp_path):

@@ -50,6 +50,9 @@ class LocalCluster:
 
         for number in platform.server_stop_signals():
             signal.signal(number, note)
+        if signal.getsignal(platform.SIGHUP) is signal.SIG_IGN:
+            # Under nohup, the brokers would inherit that, and could not be stopped with SIGHUP.
+            signal.signal(platform.SIGHUP, lambda *_: None)
 
     def start_zookeeper(self, first_port: int, servers: int) -> str:
         """Start one ZooKeeper server or an ensemble, and return ``zookeeper.connect``."""

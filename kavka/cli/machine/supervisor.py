@@ -78,7 +78,7 @@ class _Supervisor:
         if not self._stopping.is_set():
             self._stop()
 
-    def _force(self, _: int) -> None:
+    def _force(self) -> None:
         self._status = 1
         for process in self._processes.values():
             with suppress(ProcessLookupError):
