@@ -407,9 +407,8 @@ class LogDirectories:
         if self._loop is None:  # the markers are still there
             return
         for directory in self.online():
-            if directory.was_clean:
-                with contextlib.suppress(OSError):  # the next start runs log recovery
-                    directory.mark_clean()
+            with contextlib.suppress(OSError):  # the next start runs log recovery
+                directory.restore_clean_mark()
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop:

@@ -109,6 +109,30 @@ def test_a_stop_during_the_start_keeps_the_logs_clean(tmp_path, patch, number):
     assert clean_directories(tmp_path) == 1
 
 
+def test_a_stopped_start_does_not_hide_an_absence_or_a_crash(tmp_path):
+    def stop_a_start():
+        with launched(tmp_path, serve_command(patch=AFTER_RECOVERY)) as running:
+            running.await_output("held")
+            running.process.terminate()
+            assert running.process.wait(60) == 0
+
+    (tmp_path / "data/t-0").mkdir(parents=True)
+    with launched(tmp_path, serve_command()) as running:
+        running.await_output("is ready")
+        running.process.terminate()
+        assert running.process.wait(60) == 0
+    marker = tmp_path / "data/.kafka_cleanshutdown"
+    stopped_at = 1_000_000_000
+    for each in (marker, tmp_path / "data/replication-offset-checkpoint"):
+        os.utime(each, (stopped_at, stopped_at))
+    stop_a_start()
+    assert marker.stat().st_mtime == stopped_at
+
+    marker.unlink()
+    stop_a_start()
+    assert not marker.exists()
+
+
 def test_a_closed_terminal_stops_a_broker_cleanly(tmp_path):
     def take_terminal():
         as_in_a_terminal()
