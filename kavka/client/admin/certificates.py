@@ -90,9 +90,11 @@ def trust_anchors(chains: Iterable[bytes], trusted: Iterable[bytes]) -> list[byt
     known = {each: x509.load_der_x509_certificate(each) for each in dict.fromkeys(trusted)}
 
     def issuers_of(certificate: x509.Certificate) -> list[bytes]:
-        names = [certificate.issuer]
-        for name in names:  # grows until it has the root's name
-            names += {e.issuer for e in known.values() if e.subject == name}.difference(names)
+        names: set[x509.Name] = set()
+        above = {certificate.issuer}
+        while above:
+            names |= above
+            above = {each.issuer for each in known.values() if each.subject in above} - names
         return [data for data, each in known.items() if each.subject in names]
 
     found: dict[bytes, None] = {}
