@@ -542,13 +542,16 @@ def _check_coverage(now: GroupLag, never: list[str], unread_messages: list[str])
 
 
 def _check_offsets(found: GroupObservation) -> CheckResult:
-    expired, beyond = [], []
+    is_share = found.now.group.type == SHARE
+    expired, doubtful, beyond = [], [], []
     for each in found.now.partitions:
         tp = topic_partition_of(each)
         if tp is None or each.offset is None:
             continue
-        if each.offset < found.starts.get(tp, 0):
-            gone = found.starts[tp] - each.offset
+        gone = found.starts.get(tp, 0) - each.offset
+        if 0 < gone <= MARKERS and not is_share:
+            doubtful.append(_name(each))
+        elif gone > 0:
             expired.append(f"{_name(each)} ({format_number(gone)})")
         elif each.end is not None and each.offset > each.end:
             beyond.append(f"{_name(each)} ({each.offset} > {each.end})")
@@ -572,13 +575,20 @@ def _check_offsets(found: GroupObservation) -> CheckResult:
                 partitions=format_list(expired),
             ),
             tr("The group skips the deleted messages. Raise retention.ms to keep messages longer")
-            if found.now.group.type == SHARE
+            if is_share
             else tr(
                 "Consumers resume according to auto.offset.reset. With auto.offset.reset=none, "
                 "they stop until you reset the offsets. Raise retention.ms to keep messages "
                 "longer"
             ),
         )
+    if doubtful:
+        text = tr(
+            "Cannot tell: one unread offset was deleted in %(partitions)s, but it may have been a "
+            "transaction marker",
+            partitions=format_list(doubtful),
+        )
+        return CheckResult(_WITHIN, None, text)
     if found.now.is_partial:
         return CheckResult(_WITHIN, None, tr("Unknown: some partitions are unavailable"))
     return CheckResult(_WITHIN, True, tr("Yes"))
@@ -590,7 +600,9 @@ def _check_transactions(found: GroupObservation) -> CheckResult:
         tp = topic_partition_of(each)
         stable = None if tp is None else found.stable.get(tp)
         if tp is not None and stable is not None and each.end is not None and stable < each.end:
-            held.append((each, stable - (each.offset or 0) - found.gaps.get(tp, Gap()).size))
+            position = (each.offset or 0) + found.gaps.get(tp, Gap()).size
+            readable = stable - position
+            held.append((each, readable))
     at_transaction = [
         each for each, readable in held if counted_lag(each.lag or 0) and readable <= MARKERS
     ]

@@ -4,10 +4,11 @@ A consumer that commits after each record never commits past the transaction mar
 records at the end of a topic. Only the batch headers tell those from unread records.
 """
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.client.consumer.fetcher import fetch
-from kavka.client.diagnostics.group_progress import Gap, Sample
+from kavka.client.diagnostics.group_progress import MARKERS, Gap, Sample
 from kavka.client.routing import NO_RETRIES
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -20,17 +21,21 @@ _LIKELY_GAP_MAX: Final = 1000  # a larger lag that cannot be read counts as reco
 
 
 async def find_gaps(
-    cluster: "ClusterClient", first: Sample, last: Sample
+    cluster: "ClusterClient", first: Sample, last: Sample, starts: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, Gap]:
-    """Return the gap in each partition that has lag, and the same offset in both samples."""
+    """Return the gap in each partition that has lag, and the same offset in both samples.
+
+    ``starts`` has the log start offsets. A group that has missed deleted records has no gap.
+    """
     if last.is_share:  # the broker skips such offsets for a share group
         return {}
-    idle = {
-        tp: now
-        for tp, now in last.positions.items()
-        if tp in first.positions and first.positions[tp].offset == now.offset < now.end
-    }
-    reached = {tp: each.offset for tp, each in idle.items()}
+    idle = {}
+    for tp, now in last.positions.items():
+        stands_still = tp in first.positions and first.positions[tp].offset == now.offset
+        is_overtaken = now.offset + MARKERS < starts.get(tp, 0)
+        if stands_still and now.offset < now.end and not is_overtaken:
+            idle[tp] = now
+    reached = {tp: max(each.offset, starts.get(tp, 0)) for tp, each in idle.items()}
     pending = set(idle)
     unreadable = set()
     for size in _FETCH_BYTES:

@@ -88,13 +88,13 @@ async def observe(
             ),
         )
     # Read before the samples, because Kafka Streams purges what it has committed.
-    starts = await list_offsets(cluster, dict.fromkeys(_partitions(known), EARLIEST))
+    starts = _offsets(await list_offsets(cluster, dict.fromkeys(_partitions(known), EARLIEST)))
     sampler = _Sampler(cluster, name, sender)
     first = await sampler.take()
     if _is_settled(first.lag) or first.is_abandoned:
         seconds = 0.0
     samples = [first, *await sampler.follow(seconds)]
-    gaps = await find_gaps(cluster, first, samples[-1])
+    gaps = await find_gaps(cluster, first, samples[-1], starts)
     before = _without_gaps(first.lag, gaps)
     now = _without_gaps(samples[-1].lag, gaps)
     if _is_settled(before):
@@ -116,7 +116,7 @@ async def observe(
         now=now,
         seconds=seconds,
         progress=measure(samples, _offsets(recent), _offsets(stable), gaps),
-        starts=_offsets(starts),
+        starts=starts,
         stable=_offsets(stable),
         gaps=gaps,
         rebalances=None if history is None else history.rebalances,

@@ -44,7 +44,7 @@ def join(server, **more):
 
 def write(server, *transactions):
     """Write one committed record, and then transactions of ``(records, ending)``."""
-    server.create_topic("t")
+    server.create_topic("t", config={"retention.ms": 3_600_000})
     producer = Producer(server.client_config() | {"transactional.id": "a", "linger.ms": 0})
     producer.init_transactions(60)
     for count, ending in ((1, "commit"), *transactions):
@@ -85,6 +85,22 @@ def test_a_consumer_that_has_finished_may_leave(server):
     write(server, (1, "abort"))
     doctor_after_one_record(server)
     assert doctor(server)[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("transactions", "status", "words"),
+    [
+        ([], 0, "may have been a transaction marker"),
+        ([(5, "commit")], 1, "deleted before the group consumed them"),
+    ],
+)
+def test_a_deleted_marker_is_no_lost_message(server, transactions, status, words):
+    write(server, *transactions)
+    doctor_after_one_record(server)
+    server.clock.advance(hours=2)
+    assert server.records("t") == []
+    code, report = doctor(server)
+    assert (code, words in report) == (status, True), report
 
 
 @pytest.mark.parametrize(
@@ -151,10 +167,7 @@ def test_a_deployment_passes_and_a_restarting_consumer_fails(server, protocol, r
     ("events", "expected"),
     [
         ([("leader rejoined", "a")] * 10, True),
-        (
-            [("member joined", str(n)) for n in range(10)],
-            True,
-        ),  # each is killed, and so none leaves
+        ([("member joined", str(n)) for n in range(10)], True),  # a killed one does not leave
         ([("member left", str(n)) for n in range(20)], False),
         ([(why, str(n)) for why in ("member joined", "member left") for n in range(10)], False),
     ],
