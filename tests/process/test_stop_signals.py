@@ -11,6 +11,7 @@ from contextlib import closing
 
 import pytest
 
+from kavka.management.instances.process import SupervisedProcess
 from kavka.runtime import platform
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command
 from tests.support.broker_process import free_port, wait_for
@@ -166,6 +167,17 @@ def test_a_supervisor_sends_sighup_only_to_a_process_that_handles_it(tmp_path):
     with launched(tmp_path, serve_command(patch=DEFAULTS)) as running:
         running.await_output("is ready")
         assert platform.stop_signal_for(running.process.pid) == signal.SIGHUP
+
+
+@pytest.mark.parametrize(("is_child", "number"), [(True, signal.SIGHUP), (False, signal.SIGTERM)])
+def test_without_proc_only_a_supervisors_own_child_gets_sighup(monkeypatch, is_child, number):
+    def missing(*_):
+        raise FileNotFoundError
+
+    monkeypatch.setattr(platform, "open", missing, raising=False)
+    with subprocess.Popen(["sleep", "60"], preexec_fn=as_in_a_terminal) as child:
+        SupervisedProcess(child.pid, child if is_child else None).ask_to_stop()
+    assert child.returncode == -number
 
 
 def test_the_log_cleaner_leaves_its_stop_to_the_broker():
