@@ -88,7 +88,7 @@ def _change_all(
 
 
 def _batches(old: Segment) -> Iterator[tuple[BatchPosition, bytes]]:
-    for batch in old.reader().survey(0, old.base_offset):
+    for batch in old.survey(0, old.base_offset):
         if isinstance(batch, Damage):  # encryption would give it a valid checksum
             raise old.error_at(batch)
         yield batch, old.read_batch(batch)

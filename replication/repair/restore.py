@@ -28,7 +28,8 @@ from kavka.replication.repair.peer_reader import CHUNK, Batches, NoIntactCopy, P
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import FRONT_SIZE, OVERHEAD
 from kavka.storage.fs import File, sync_records
-from kavka.storage.integrity.survey import Damage, read_around_errors
+from kavka.storage.integrity.file_buffer import read_around_errors
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.damage import damage_in, save_damage
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment

@@ -8,7 +8,8 @@ from typing import NamedTuple
 from kavka.storage.encryption.batches import FRONT_SIZE, key_id_of
 from kavka.storage.encryption.keys import LOCATION
 from kavka.storage.fs import File, FileSystem
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.batch_reader import BatchReader
+from kavka.storage.integrity.survey import Damage, survey
 from kavka.storage.log.truncated_files import files_of, parse_tail
 from kavka.storage.names import (
     LOG_SUFFIX,
@@ -65,7 +66,8 @@ def _missing(use: KeyUse) -> str:
 
 def _first_intact(fs: FileSystem, file: File) -> bytes:
     base = int(os.path.basename(file.path).partition(".")[0])
-    for each in BatchReader(fs, file, fs.file_size(file), base + 2**31).survey(0, base):
+    reader = BatchReader(fs, file, fs.file_size(file), base + 2**31)
+    for each in survey(reader, 0, base):
         if not isinstance(each, Damage):
             return fs.pread(file, FRONT_SIZE, each.position)
     return b""

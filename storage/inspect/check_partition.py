@@ -12,8 +12,8 @@ from kavka.storage.inspect.batches import LogReader
 from kavka.storage.inspect.check_indexes import SegmentIndexes
 from kavka.storage.inspect.check_producers import ProducerTracker
 from kavka.storage.inspect.findings import CheckReport
+from kavka.storage.integrity.batch_reader import BAD_CHECKSUM
 from kavka.storage.integrity.batch_scan import BatchPosition
-from kavka.storage.integrity.survey import BAD_CHECKSUM
 from kavka.storage.integrity.verdict import Verdict
 from kavka.storage.loading.stored_log import Judged, StoredLog
 from kavka.storage.log.epochs import LeaderEpochCache

@@ -43,6 +43,15 @@ class BatchPosition(NamedTuple):
         """Epoch of the leader that wrote the batch; -1 for message formats v0 and v1."""
         return -1 if self.header is None else self.header.leader_epoch
 
+    def adjoins(self, previous: "BatchPosition") -> bool:
+        """Return whether this batch starts at the byte where ``previous`` ends."""
+        return self.position == previous.end
+
+    def continues(self, previous: "BatchPosition") -> bool:
+        """Return whether this batch has the offset after ``previous``, and its leader epoch."""
+        has_next_offset = self.base_offset == previous.last_offset + 1
+        return has_next_offset and self.leader_epoch == previous.leader_epoch
+
 
 def parse_batch(data: bytes, at: int, position: int) -> BatchPosition | None:
     """Return the batch whose header is at index ``at``, or None if the header is invalid."""

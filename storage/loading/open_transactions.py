@@ -50,7 +50,7 @@ class OpenTransactions:
 
     def _scan(self, segment: Segment) -> None:
         was_open = segment.is_open
-        for each in segment.reader().survey(0, segment.base_offset):
+        for each in segment.survey(0, segment.base_offset):
             header = None if isinstance(each, Damage) else each.header
             if header is None or not header.is_transactional:
                 continue

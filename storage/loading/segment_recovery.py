@@ -1,7 +1,8 @@
 """Log recovery of one segment: verify its batches, and rebuild all that is derived from them."""
 
 from kavka.protocol.errors import KafkaError
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.batch_reader import BatchReader
+from kavka.storage.integrity.survey import Damage, survey
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.replay import replay_batch, skip_in_replay
 from kavka.storage.log.savepoint import Savepoint
@@ -40,7 +41,7 @@ class SegmentRecovery:
         self, segment: Segment, reader: BatchReader, expected: int, recovery_point: int
     ) -> None:
         """Extend a rewound segment over the rest of its file, from the offset ``expected``."""
-        for batch in reader.survey(segment.size, expected):
+        for batch in survey(reader, segment.size, expected):
             if isinstance(batch, Damage):
                 self._skip(segment, _without_zeros(batch, segment, reader, expected))
                 expected = batch.last_offset + 1

@@ -62,7 +62,7 @@ class StoredLog:
     def survey(self, segment: Segment) -> Iterator[BatchPosition | Judged]:
         """Yield a segment's intact batches and the ranges between them, and lastly its end."""
         expected, rest = segment.base_offset, None
-        for each in segment.reader().survey(0, expected):
+        for each in segment.survey(0, expected):
             if not isinstance(each, Damage):
                 yield each
             elif each.position + each.size < segment.size:

@@ -209,7 +209,7 @@ def _reaches_end(segment: Segment, found: Damage) -> bool:
 def _last_offsets(segment: Segment, found: Damage) -> Iterator[int]:
     """Yield the offsets at which a segment's damaged batches may end, by any trace of them."""
     expected = found.base_offset
-    for header in segment.reader().headers_in(found):
+    for header in segment.reader().headers_in(found.position, found.size):
         # One flipped bit spoils at most two of these.
         yield header.last_offset
         yield header.base_offset + header.records_count - 1
@@ -227,7 +227,7 @@ def _has_gaps(segments: Segments, since: int, before_gap: Segment) -> bool:
         is_near = segment in (before_gap, segments.after(before_gap))
         expected, was_open = segment.base_offset, segment.is_open
         with suppress(KafkaError):
-            surveyed = segment.reader().survey(0, expected)
+            surveyed = segment.survey(0, expected)
             for each in islice(surveyed, None if is_near else _BATCHES_SAMPLED):
                 if not isinstance(each, Damage) and (header := each.header):
                     # A placeholder is one control record that spans many offsets.

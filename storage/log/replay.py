@@ -9,8 +9,9 @@ from kavka.protocol.records.batch import CONTROL_MASK, BatchHeader, read_header,
 from kavka.runtime.clock import Clock
 from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
+from kavka.storage.integrity.batch_reader import BatchReader
 from kavka.storage.integrity.batch_scan import BatchPosition
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.savepoint import Savepoint
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments

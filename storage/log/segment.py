@@ -543,7 +543,7 @@ class Segment(SegmentReader):
         new.time_index.max_entries = self.time_index.max_entries
         new.set_suffix(self.suffix)
         new.reset_indexes()
-        for each in self.reader().survey(0, self.base_offset):
+        for each in self.survey(0, self.base_offset):
             if isinstance(each, Damage):
                 self.mark(each)
             else:

@@ -12,8 +12,9 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.batches import ENCRYPTED, decrypt
 from kavka.storage.fs import File
+from kavka.storage.integrity.batch_reader import BatchReader
 from kavka.storage.integrity.batch_scan import BatchPosition, approach, scan, span_at
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.survey import Damage, survey
 from kavka.storage.log.index import OffsetIndex, OffsetPosition
 from kavka.storage.log.segment_file import SegmentFile
 
@@ -119,6 +120,10 @@ class SegmentReader(SegmentFile):
             is_rolled=self.next_base is not None,
         )
 
+    def survey(self, position: int, expected: int) -> Iterator[BatchPosition | Damage]:
+        """Yield the intact batches and damaged ranges from a batch boundary and its offset."""
+        return survey(self.reader(), position, expected)
+
     def anchor(self, offset: int) -> tuple[int, int]:
         """Return a verified batch boundary shortly before ``offset``, and the offset there."""
         reader, step = self.reader(), 1
@@ -151,7 +156,7 @@ class SegmentReader(SegmentFile):
             _, *before = approach(self._fs, self.file(), (offset, position), self.size, offset)
             if (neighbour := self._intact_up_to(offset, *before)) is not None:
                 return neighbour
-        for found in self.reader().survey(position, expected):
+        for found in self.survey(position, expected):
             if isinstance(found, Damage):
                 self.mark(found)
             if found.last_offset >= offset:
@@ -162,7 +167,7 @@ class SegmentReader(SegmentFile):
         """Return the result of :meth:`verify` if nothing from ``position`` is damaged."""
         if expected < 0:
             return None
-        for found in self.reader().survey(position, expected):
+        for found in self.survey(position, expected):
             if isinstance(found, Damage):
                 return None  # it may begin earlier
             if found.last_offset >= offset:

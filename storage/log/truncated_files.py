@@ -16,7 +16,7 @@ from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 from kavka.storage.fs import File, FileSystem, sync_records
-from kavka.storage.integrity.survey import read_around_errors
+from kavka.storage.integrity.file_buffer import read_around_errors
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment_file import KEPT_FREE
 from kavka.storage.names import LOG_SUFFIX, parse_segment_file, segment_file

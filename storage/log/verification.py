@@ -9,8 +9,8 @@ from typing import Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import LOG_OVERHEAD
+from kavka.storage.integrity.file_buffer import read_around_errors
 from kavka.storage.integrity.screen import HEAD, SCREENED_BATCH_MAX, Screened, screen
-from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 

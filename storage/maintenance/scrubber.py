@@ -20,8 +20,8 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
 from kavka.storage.fs import FileSystem, is_out_of_descriptors
+from kavka.storage.integrity.file_buffer import read_around_errors
 from kavka.storage.integrity.screen import SCREENED_BATCH_MAX, Screened, screen
-from kavka.storage.integrity.survey import read_around_errors
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment

@@ -44,7 +44,7 @@ class Loss(NamedTuple):
 
 def intact_batches(segment: Segment) -> Iterator[BatchPosition]:
     """Yield a segment's intact batches, and then close its file."""
-    for each in segment.reader().survey(0, segment.base_offset):
+    for each in segment.survey(0, segment.base_offset):
         if not isinstance(each, Damage):
             yield each
     segment.release()

@@ -61,9 +61,7 @@ def consume_all(cluster):
 
 def is_intact(cluster, number):
     segments = cluster.log(number).segments
-    found = [
-        each for one in segments if one.size for each in one.reader().survey(0, one.base_offset)
-    ]
+    found = [each for one in segments if one.size for each in one.survey(0, one.base_offset)]
     return (
         not cluster.log(number).is_damaged
         and len(found) >= len(VALUES)

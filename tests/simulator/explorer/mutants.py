@@ -17,7 +17,7 @@ from kavka.replication.controller.stale_replicas import StaleReplicas
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.replication.store.base import ANY_VERSION
-from kavka.storage.integrity.survey import BatchReader
+from kavka.storage.integrity.batch_reader import BatchReader
 from kavka.storage.loading.witnesses import Witnesses
 from kavka.storage.log.compaction_bounds import StoredBounds
 from kavka.storage.producers.state import ProducerState

@@ -2,7 +2,8 @@
 
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.fs import FileSystem
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.batch_reader import BatchReader
+from kavka.storage.integrity.survey import Damage, survey
 
 
 def batch_at(offset, value=b"value", headers=()):
@@ -14,7 +15,7 @@ def intact_batches(tmp_path, data, limit, **facts):
     path, fs = tmp_path / "segment", FileSystem()
     path.write_bytes(data)
     file = fs.open(str(path))
-    found = [*BatchReader(fs, file, len(data), limit, **facts).survey(0, 0)]
+    found = [*survey(BatchReader(fs, file, len(data), limit, **facts), 0, 0)]
     file.close()
     return [each for each in found if not isinstance(each, Damage)]
 

@@ -5,7 +5,8 @@ import pytest
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import FileSystem
-from kavka.storage.integrity.survey import BatchReader, Damage
+from kavka.storage.integrity.batch_reader import BatchReader
+from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.salvage.damaged_log import DamagedLog
 from tests.support.logs import PartitionDir, append
@@ -130,7 +131,7 @@ def test_an_intact_batch_after_zeros_is_kept(tmp_path, count, zeroed):
         log.roll()
     for first, last in zeroed:
         change(segment.path, first * size, bytes((last + 1 - first) * size))
-    found = [each for each in segment.reader().survey(0, 0) if isinstance(each, Damage)]
+    found = [each for each in segment.survey(0, 0) if isinstance(each, Damage)]
     assert [(each.base_offset, each.last_offset) for each in found] == zeroed
 
 
@@ -144,7 +145,7 @@ def test_further_damage_does_not_confirm_a_partly_zeroed_offset(tmp_path, next_z
     log.roll()
     change(segment.path, 0, bytes(300 * size + 7))  # offset 300 now reads as 44
     change(segment.path, 301 * size, bytes(next_zeroed))
-    (found, *intact) = segment.reader().survey(0, 0)
+    (found, *intact) = segment.survey(0, 0)
     assert (found.base_offset, found.last_offset) == (0, 301)
     assert [each.base_offset for each in intact] == [*range(302, 302 + following)]
 

@@ -7,7 +7,7 @@ import zlib
 import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.storage.integrity.survey import BatchReader
+from kavka.storage.integrity.batch_reader import BatchReader
 from tests.support.logs import PartitionDir, append
 from tests.unit.storage.cleaner_support import Cleaning, put
 from tests.unit.storage.recovery_support import change
@@ -146,13 +146,13 @@ def test_an_old_message_with_an_intact_header_does_not_expose_its_value(tmp_path
 @pytest.fixture
 def summed(monkeypatch) -> list[int]:
     """Return the sizes of the ranges whose CRC a survey computes from now on."""
-    sizes, extend = [], BatchReader._extend_crc
+    sizes, extend = [], BatchReader.extend_crc
 
     def counted(reader, batch, crc, position, end):
         sizes.append(end - position)
         return extend(reader, batch, crc, position, end)
 
-    monkeypatch.setattr(BatchReader, "_extend_crc", counted)
+    monkeypatch.setattr(BatchReader, "extend_crc", counted)
     return sizes
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kavka.storage.integrity import survey
+from kavka.storage.integrity import batch_reader
 from kavka.storage.log.verification import confirm, screen_slice
 from tests.support.logs import PartitionDir, batch
 from tests.unit.storage.recovery_support import change
@@ -22,8 +22,8 @@ def log(tmp_path):
 
 @pytest.fixture
 def checksums(monkeypatch):
-    calls, real = [], survey.crc32c
-    monkeypatch.setattr(survey, "crc32c", lambda *given: calls.append(1) or real(*given))
+    calls, real = [], batch_reader.crc32c
+    monkeypatch.setattr(batch_reader, "crc32c", lambda *given: calls.append(1) or real(*given))
     return calls
 
 
