@@ -36,6 +36,7 @@ from kavka.replication.inbox.controller_inbox import (
 from kavka.replication.metadata import MetadataCache
 from kavka.replication.partitions.purgatory import Purgatory
 from kavka.replication.pinned_counts import PinnedCounts
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.replication.stale_disks.copied_logs import CopiedLogs
 from kavka.replication.store.base import MetadataStore, StoreError
@@ -111,7 +112,9 @@ class Assembly:
         # clients must not see a certificate that a dynamic config replaced
         await tls.settled()
         tls.is_serving = True
-        fence = FencingChannel(LocalChannel(replicas, metadata), replicas, metadata)
+        fence = FencingChannel(
+            LocalChannel(ControllerRequests(replicas), metadata), replicas, metadata
+        )
         inbox = _controller_inbox(fence, rollback, store, metadata, override_store, logs, replicas)
         controller = self._controller(node_id, store, metadata, override_store, logs, peers, inbox)
         self._teardown.push_async_callback(authentication.close_tokens)

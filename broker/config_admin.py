@@ -1,20 +1,25 @@
-"""Dynamic configs of topics, groups and brokers (KIP-226): describing and altering them.
+"""Changes of the dynamic configs of topics, groups and brokers (KIP-226).
 
-``ConfigAdmin`` implements DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and the configs in
-a CreateTopics response, including sources, synonyms and sensitive values. Dynamic configs
-("overrides") are kept in the metadata store. ``BrokerOverrides`` applies them to ``BrokerConfig``,
-which holds the effective values.
+``ConfigAdmin`` implements AlterConfigs and IncrementalAlterConfigs. Dynamic configs ("overrides")
+are kept in the metadata store. ``BrokerOverrides`` applies them to ``BrokerConfig``, which holds
+the effective values.
 """
 
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
-from enum import IntEnum
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Protocol
 from weakref import WeakValueDictionary
 
-from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType, apply
+from kavka.broker.config_changes import (
+    AlterConfigOp,
+    ConfigChange,
+    ConfigResourceType,
+    apply,
+    is_this_broker,
+)
+from kavka.broker.config_describer import ConfigDescriber
 from kavka.broker.security import stored_secrets
 from kavka.config import dynamic, listener_overrides, topic
 from kavka.config.limits import (
@@ -25,16 +30,7 @@ from kavka.config.limits import (
 )
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import (
-    BROKER_OPTIONS,
-    DYNAMIC_ONLY_OPTIONS,
     ConfigError,
-    ConfigType,
-    Option,
-    Value,
-    base_name,
-    option_of,
-    render,
-    synonyms_of,
 )
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
@@ -60,39 +56,6 @@ if TYPE_CHECKING:
 log = get_logger("kavka.configs")
 
 _ClusterCheck = Callable[[], Awaitable[str | None]]
-
-
-class ConfigSource(IntEnum):
-    """The source of a config value (Kafka's ``DescribeConfigsResponse.ConfigSource``)."""
-
-    TOPIC_CONFIG = 1
-    DYNAMIC_BROKER_CONFIG = 2
-    DYNAMIC_DEFAULT_BROKER_CONFIG = 3
-    STATIC_BROKER_CONFIG = 4
-    DEFAULT_CONFIG = 5
-    DYNAMIC_BROKER_LOGGER_CONFIG = 6
-    GROUP_CONFIG = 8
-
-
-class ConfigSynonym(NamedTuple):
-    """A value of a config from one source, under the config's own name or a synonym."""
-
-    name: str
-    value: str | None
-    source: ConfigSource
-
-
-class ConfigEntry(NamedTuple):
-    """One config in a DescribeConfigs response. A sensitive value is None."""
-
-    name: str
-    value: str | None
-    source: ConfigSource
-    read_only: bool = False
-    sensitive: bool = False
-    synonyms: Sequence[ConfigSynonym] = ()
-    type: ConfigType = ConfigType.UNKNOWN
-    documentation: str | None = None
 
 
 class Rebinding(Protocol):
@@ -121,7 +84,7 @@ class Listeners(Protocol):
 
 
 class ConfigAdmin:
-    """The component that describes and alters the configs of topics, groups and this broker."""
+    """The component that alters the configs of topics, groups and this broker."""
 
     def __init__(
         self,
@@ -160,193 +123,6 @@ class ConfigAdmin:
         self._missing_keys = missing_keys
         self._missing_dead_letters = missing_dead_letters
         self._record_listeners = record_listeners
-
-    # -- describe --------------------------------------------------------------------------
-
-    async def topic_overrides(self, name: str, *, cached: bool = False) -> Mapping[str, str]:
-        """Return the configs set on a topic. Raises KafkaError for an invalid or unknown topic.
-
-        If ``cached`` is true and this broker hosts the topic, the configs come from memory instead
-        of the metadata store. The result can then lack a change that another broker has just made.
-        """
-        require_topic_name(name)
-        if name not in self._metadata.topics:
-            raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-        if cached and self._store.is_topic_cached(name):
-            return self._store.topic_overrides(name)
-        return await self._describe("topics", name)
-
-    def topic_entries(
-        self, overrides: Mapping[str, str], *, complete: bool = False, only: Collection[str] = ()
-    ) -> list[ConfigEntry]:
-        """Return the configs of a topic, given the configs that are set on the topic itself.
-
-        If ``complete`` is true, the result includes the configs that the ``compatibility`` setting
-        hides. If ``only`` is not empty, just the configs that it names are computed, which saves
-        time in a request for thousands of topics.
-        """
-        try:
-            values = topic.effective_values(overrides, self._config, only)
-        except ConfigError as error:  # another tool bypassed validation
-            raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
-        entries = (
-            self._topic_entry(option, render(values[option.name]), option.name in overrides)
-            for option in topic.TOPIC_OPTIONS.values()
-            if option.name in values
-            and (option.name != topic.INTERNAL_SEGMENT_BYTES or option.name in overrides)
-        )
-        # A value that has been set is never hidden, or a tool that copies or replaces all configs
-        # would lose it.
-        return [
-            entry
-            for entry in entries
-            if complete
-            or entry.source is not ConfigSource.DEFAULT_CONFIG
-            or self._offered(topic.TOPIC_OPTIONS[entry.name])
-        ]
-
-    def _topic_entry(self, option: Option, value: str | None, overridden: bool) -> ConfigEntry:
-        synonyms = [] if option.broker_key is None else self._synonyms(option.broker_key, False)
-        if overridden:
-            synonyms.insert(0, ConfigSynonym(option.name, value, ConfigSource.TOPIC_CONFIG))
-        return ConfigEntry(
-            name=option.name,
-            value=value,
-            source=_source(synonyms),
-            synonyms=synonyms,
-            type=option.type,
-            documentation=option.doc,
-        )
-
-    async def describe_group(self, group_id: str) -> list[ConfigEntry]:
-        """Return the effective configs of a group, which need not exist. Raises KafkaError."""
-        from kavka.config import group  # rarely needed
-
-        if not group_id:
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "Group name must not be empty")
-        stored: Mapping[str, str] = {}
-        if len(group_id) <= GROUP_CONFIG_ID_CHARACTERS_MAX:
-            stored = await self._describe("groups", group_node(group_id))
-        overrides = group.usable_overrides(stored, self._config)
-        return [self._group_entry(option, overrides) for option in group.GROUP_OPTIONS.values()]
-
-    def _group_entry(self, option: Option, overrides: Mapping[str, Value]) -> ConfigEntry:
-        name, key = option.name, option.broker_key
-        if key is None:
-            value = option.default_text
-            synonyms = [ConfigSynonym(name, value, ConfigSource.DEFAULT_CONFIG)]
-        else:
-            value = render(self._config.value(key))
-            synonyms = self._synonyms(key, False)
-        if name in overrides:
-            value = render(overrides[name])
-            synonyms.insert(0, ConfigSynonym(name, value, ConfigSource.GROUP_CONFIG))
-        return ConfigEntry(
-            name=name,
-            value=value,
-            source=_source(synonyms),
-            synonyms=synonyms,
-            type=option.type,
-            documentation=option.doc,
-        )
-
-    def configured_groups(self) -> list[str]:
-        """Return the ids of the groups that have configs."""
-        return list(self._store.groups)
-
-    def describe_broker(
-        self, name: str, *, complete: bool = False, named: Collection[str] = ()
-    ) -> list[ConfigEntry]:
-        """Return this broker's configs, or the cluster-wide dynamic defaults if ``name`` is empty.
-
-        If ``complete`` is true, the result includes the configs that the ``compatibility`` setting
-        hides. Kavka's own configs are also included if the request has ``named`` them, because the
-        commands depend on them. Raises INVALID_REQUEST if ``name`` is another broker's id.
-        """
-        if not self._is_this_broker(name, "or empty string, "):
-            return [self._default_entry(key) for key in self._config.dynamic_default]
-        shown = [
-            option.name
-            for option in BROKER_OPTIONS.values()
-            if (
-                complete
-                or self._offered(option)
-                or option.name in self._config.dynamic_broker  # AlterConfigs would erase it
-                or (option.since == "kavka" and option.name in named)
-            )
-            and (option.type is not ConfigType.UNKNOWN or self._config.is_set(option.name))
-        ]
-        config = self._config
-        given = {**config.static, **config.dynamic_default, **config.dynamic_broker}
-        shown.extend(key for key in given if key not in BROKER_OPTIONS)
-        return [self._broker_entry(key) for key in shown]
-
-    def _broker_entry(self, name: str) -> ConfigEntry:
-        option = DYNAMIC_ONLY_OPTIONS.get(name) or option_of(name)
-        kind = ConfigType.UNKNOWN if option is None else option.type
-        # A config of unknown type could be a secret.
-        sensitive = kind in (ConfigType.UNKNOWN, ConfigType.PASSWORD)
-        synonyms = self._synonyms(name, sensitive)
-        return ConfigEntry(
-            name=name,
-            value=None if sensitive else render(self._value(name)),
-            source=_source(synonyms),
-            read_only=not dynamic.is_dynamic(name),
-            sensitive=sensitive,
-            synonyms=synonyms,
-            type=kind,
-            documentation=None if option is None else option.doc,
-        )
-
-    def _value(self, name: str) -> Value:
-        # If this broker cannot use a dynamic value, the value of the base config applies.
-        return self._config.value(name if self._config.has_value(name) else base_name(name) or name)
-
-    def _default_entry(self, name: str) -> ConfigEntry:
-        """Describe the value that is set for the config ``name`` as a cluster-wide dynamic default.
-
-        That value is reported even if this broker uses a different value.
-        """
-        entry = self._broker_entry(name)
-        source = ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG
-        return entry._replace(
-            value=None if entry.sensitive else self._config.dynamic_default[name],
-            source=source,
-            synonyms=[synonym for synonym in entry.synonyms if synonym.source is source],
-        )
-
-    def _synonyms(self, name: str, sensitive: bool) -> list[ConfigSynonym]:
-        """Return the values of a broker config from all sources, in order of precedence.
-
-        As in Kafka, the list is empty if the config has no value under its own name, even if it has
-        values under a synonym.
-        """
-        config = self._config
-        names = synonyms_of(name)
-        found = [
-            ConfigSynonym(synonym, None if sensitive else layer[synonym], source)
-            for layer, source in (
-                (config.dynamic_broker, ConfigSource.DYNAMIC_BROKER_CONFIG),
-                (config.dynamic_default, ConfigSource.DYNAMIC_DEFAULT_BROKER_CONFIG),
-                (config.static, ConfigSource.STATIC_BROKER_CONFIG),
-            )
-            for synonym in names
-            if synonym in layer
-        ]
-        for synonym in names:
-            default = render(config.defaults.get(synonym))
-            if default is not None and synonym not in DYNAMIC_ONLY_OPTIONS:
-                shown = None if sensitive else default
-                found.append(ConfigSynonym(synonym, shown, ConfigSource.DEFAULT_CONFIG))
-        while found and found[0].name != name:
-            del found[0]
-        return found
-
-    def _offered(self, option: Option) -> bool:
-        """Return whether the config exists in the Kafka release that ``compatibility`` selects."""
-        return not option.since or self._config.get_str("compatibility") == "latest"
-
-    # -- alter -----------------------------------------------------------------------------
 
     async def replace(
         self,
@@ -405,7 +181,7 @@ class ConfigAdmin:
         version: int,
     ) -> None:
         """Validate and store a broker's configs. The ``unreadable`` secrets stay as they are."""
-        per_broker = self._is_this_broker(name, "")
+        per_broker = is_this_broker(name, self._node_id)
         rebinding = None
         try:
             usable = dynamic.without_rejected(self._config, overrides, per_broker, named)
@@ -517,7 +293,7 @@ class ConfigAdmin:
     async def _change_broker(
         self, name: str, changes: Sequence[ConfigChange], validate_only: bool
     ) -> None:
-        entity = str(self._node_id) if self._is_this_broker(name, "") else DEFAULT_ENTITY
+        entity = str(self._node_id) if is_this_broker(name, self._node_id) else DEFAULT_ENTITY
         changed = {change.name for change in changes}
         async with self._altering:
             stored, version = await self._read("brokers", entity)
@@ -605,7 +381,8 @@ class ConfigAdmin:
             return
         configs = None
         if name in self._metadata.topics:
-            entries = self.topic_entries(await self.topic_overrides(name))
+            describer = ConfigDescriber(self._config, self._node_id, self._metadata, self._store)
+            entries = describer.topic_entries(await describer.topic_overrides(name))
             configs = {each.name: each.value for each in entries}
         problem = dead_letters.name_problem(name, self._config.get_str(dead_letters.PREFIX))
         problem = problem or dead_letters.topic_problem(
@@ -629,13 +406,6 @@ class ConfigAdmin:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if name not in self._metadata.topics:
             raise _unknown_topic(name)
-
-    async def _describe(self, entity_type: "EntityType", name: str) -> Mapping[str, str]:
-        try:
-            async with store_timeout():
-                return await self._store.describe(entity_type, name)
-        except StoreError as error:
-            raise store_failure(error) from None
 
     async def _read(self, entity_type: "EntityType", name: str) -> tuple[dict[str, str], int]:
         try:
@@ -680,35 +450,6 @@ class ConfigAdmin:
             ",".join(sorted(overrides)) or "none",
         )
 
-    def require_this_broker(self, name: str) -> None:
-        """Raise INVALID_REQUEST unless ``name`` is this broker's id."""
-        if not self._is_this_broker(name, ""):
-            raise KafkaError(ErrorCode.INVALID_REQUEST, "Broker id must not be empty")
-
-    def _is_this_broker(self, name: str, alternative: str) -> bool:
-        """Return True if ``name`` is this broker's id, and False if ``name`` is empty.
-
-        Raises INVALID_REQUEST for any other name.
-        """
-        if not name:
-            return False
-        try:
-            broker_id = int(name)
-        except ValueError:
-            raise KafkaError(
-                ErrorCode.INVALID_REQUEST, f"Broker id must be an integer, but it is: {name}"
-            ) from None
-        if broker_id != self._node_id:
-            raise KafkaError(
-                ErrorCode.INVALID_REQUEST,
-                f"Unexpected broker id, expected {self._node_id} {alternative}but received {name}",
-            )
-        return True
-
 
 def _unknown_topic(name: str) -> KafkaError:
     return KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"The topic '{name}' does not exist.")
-
-
-def _source(synonyms: Sequence[ConfigSynonym]) -> ConfigSource:
-    return synonyms[0].source if synonyms else ConfigSource.DEFAULT_CONFIG

@@ -101,3 +101,30 @@ def _option(kind: ConfigResourceType, name: str) -> Option | None:
 
 def _members(text: str) -> list[str]:
     return [member.strip() for member in text.split(",") if member.strip()]
+
+
+def is_this_broker(name: str, node_id: int, alternative: str = "") -> bool:
+    """Return True if ``name`` is this broker's id, and False if ``name`` is empty.
+
+    Raises INVALID_REQUEST for any other name. ``alternative`` is a part of that message.
+    """
+    if not name:
+        return False
+    try:
+        broker_id = int(name)
+    except ValueError:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST, f"Broker id must be an integer, but it is: {name}"
+        ) from None
+    if broker_id != node_id:
+        raise KafkaError(
+            ErrorCode.INVALID_REQUEST,
+            f"Unexpected broker id, expected {node_id} {alternative}but received {name}",
+        )
+    return True
+
+
+def require_this_broker(name: str, node_id: int) -> None:
+    """Raise INVALID_REQUEST unless ``name`` is this broker's id."""
+    if not is_this_broker(name, node_id):
+        raise KafkaError(ErrorCode.INVALID_REQUEST, "Broker id must not be empty")

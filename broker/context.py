@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
     from kavka.broker.cluster.peers import Peers
     from kavka.broker.config_admin import ConfigAdmin
+    from kavka.broker.config_describer import ConfigDescriber
     from kavka.broker.group_configs import GroupConfigs
     from kavka.broker.groups.coordinator import GroupCoordinator
     from kavka.broker.groups.share_manager import ShareServices
@@ -217,8 +218,15 @@ class Broker:
         self.dispatcher = Dispatcher(self, compatibility, has_topic_ids(config))
 
     @property
+    def config_describer(self) -> "ConfigDescriber":
+        """The component that describes configs."""
+        from kavka.broker.config_describer import ConfigDescriber
+
+        return ConfigDescriber(self.config, self.node_id, self.metadata, self.override_store)
+
+    @property
     def config_admin(self) -> "ConfigAdmin":
-        """The component that describes and alters configs."""
+        """The component that alters configs."""
         if self._config_admin is None:
             from kavka.broker.config_admin import ConfigAdmin
             from kavka.broker.inheritance.listener_base import record

@@ -139,6 +139,11 @@ class PartitionOwnership(Generic[P, R]):
         else:
             callback()
 
+    def has_skipped_epoch(self, index: int, leader_epoch: int) -> bool:
+        """Return whether another broker may have led an owned partition before this epoch."""
+        known = self._owned.get(index)
+        return known is not None and leader_epoch > known.leader_epoch + 1
+
     def elected(self, index: int, leader_epoch: int) -> None:
         """Take ownership of a partition and start loading it, unless it is already owned."""
         known = self._owned.get(index)

@@ -18,8 +18,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kavka.broker.config_admin import ConfigEntry, ConfigSource
-from kavka.broker.config_changes import ConfigResourceType
+from kavka.broker.config_changes import ConfigResourceType, require_this_broker
+from kavka.broker.config_describer import ConfigEntry, ConfigSource
 from kavka.broker.logging import levels
 from kavka.broker.security.authorization import Operation, Resource, require, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -143,18 +143,18 @@ async def _entries(
     is_batch: bool,
 ) -> _Entries:
     name, keys = resource.resource_name, set(resource.configuration_keys or ())
-    admin = broker.config_admin
+    describer = broker.config_describer
     is_console = _is_console(request)
     if kind is ConfigResourceType.TOPIC:
         # The console's topic list must not wait for ZooKeeper.
-        overrides = await admin.topic_overrides(name, cached=is_batch and is_console)
-        return lambda: admin.topic_entries(overrides, complete=is_console, only=keys)
+        overrides = await describer.topic_overrides(name, cached=is_batch and is_console)
+        return lambda: describer.topic_entries(overrides, complete=is_console, only=keys)
     if kind is ConfigResourceType.GROUP:
-        entries = await admin.describe_group(name)
+        entries = await describer.describe_group(name)
         return lambda: entries
     if kind is ConfigResourceType.BROKER:
-        return lambda: admin.describe_broker(name, complete=is_console, named=keys)
-    admin.require_this_broker(name)
+        return lambda: describer.describe_broker(name, complete=is_console, named=keys)
+    require_this_broker(name, broker.node_id)
     return lambda: [
         ConfigEntry(logger, level, ConfigSource.DYNAMIC_BROKER_LOGGER_CONFIG)
         for logger, level in levels.levels().items()

@@ -11,7 +11,12 @@ Versions:
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
+from kavka.broker.config_changes import (
+    AlterConfigOp,
+    ConfigChange,
+    ConfigResourceType,
+    require_this_broker,
+)
 from kavka.broker.handlers.k33_alter_configs import alter_each
 from kavka.broker.logging import levels
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -32,7 +37,7 @@ async def handle(
     async def change(kind: ConfigResourceType, resource: AlterConfigsResource) -> None:
         changes = [ConfigChange(c.name, c.config_operation, c.value) for c in resource.configs]
         if kind is ConfigResourceType.BROKER_LOGGER:
-            broker.config_admin.require_this_broker(resource.resource_name)
+            require_this_broker(resource.resource_name, broker.node_id)
             _change_loggers(changes, body.validate_only)
         else:
             await broker.config_admin.change(

@@ -57,7 +57,7 @@ def handle(
 def _names(broker: "Broker", request: "Request", kind: ConfigResourceType) -> Iterable[str]:
     match kind:
         case ConfigResourceType.GROUP:
-            return broker.config_admin.configured_groups()
+            return broker.config_describer.configured_groups()
         case ConfigResourceType.TOPIC:
             return broker.metadata.topics
         case ConfigResourceType.BROKER | ConfigResourceType.BROKER_LOGGER:

@@ -197,10 +197,8 @@ class TransactionCoordinator:
 
     def on_elected(self, partition: int, leader_epoch: int) -> None:
         """Load the transactional ids of a partition that this broker now leads."""
-        known = self._owned.get(partition)
-        if known is not None and leader_epoch > known.leader_epoch + 1:
-            # Another broker may have been the coordinator in between and fenced our markers.
-            self.on_resigned(partition)
+        if self._owned.has_skipped_epoch(partition, leader_epoch):
+            self.on_resigned(partition)  # the other coordinator has fenced our markers
         self._owned.elected(partition, leader_epoch)
 
     def on_resigned(self, partition: int) -> None:

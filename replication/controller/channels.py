@@ -12,7 +12,7 @@ from kavka.protocol.messages.k06_update_metadata import (
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
-    from kavka.replication.replicas.replica_manager import ReplicaManager
+    from kavka.replication.replicas.controller_requests import ControllerRequests
 
 ControlRequest: TypeAlias = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
 ControlResponse: TypeAlias = LeaderAndIsrResponse | UpdateMetadataResponse | StopReplicaResponse
@@ -42,21 +42,21 @@ class BrokerChannel(Protocol):
 class LocalChannel:
     """The channel that applies requests to this broker, synchronously."""
 
-    def __init__(self, replicas: "ReplicaManager", metadata: "MetadataCache") -> None:
-        self._replicas = replicas
+    def __init__(self, requests: "ControllerRequests", metadata: "MetadataCache") -> None:
+        self._requests = requests
         self._metadata = metadata
 
     def send(self, request: ControlRequest, on_response: Callable[[ControlResponse], None]) -> None:
         match request:
             case LeaderAndIsrRequest():
-                on_response(self._replicas.apply_leader_and_isr(request))
+                on_response(self._requests.apply_leader_and_isr(request))
             case UpdateMetadataRequest():
                 self._metadata.update(request)
                 if not self._metadata.has_stable_ids:
-                    self._replicas.set_aside_leftovers(request)
+                    self._requests.set_aside_leftovers(request)
                 on_response(UpdateMetadataResponse())
             case StopReplicaRequest():
-                on_response(self._replicas.stop_replica(request))
+                on_response(self._requests.stop_replica(request))
 
     async def settled(self) -> None:
         """Return immediately, because no request is ever outstanding."""

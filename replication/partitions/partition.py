@@ -23,7 +23,9 @@ lowered, and a sync flag takes it back to the recovery point until the next flus
 
 import math
 from collections.abc import Container, Iterable, Sequence
+from typing import cast
 
+from kavka.config.options import BROKER_OPTIONS
 from kavka.config.topic import TopicConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.append_rules import AppendRules
@@ -93,12 +95,12 @@ ACKS_ALL = -1
 
 NEVER_SYNCED = 2**63 - 1  # the default of flush.messages: no record waits for a flush
 
-DEFAULT_LAG_MAX = 10.0  # seconds; replica.lag.time.max.ms
+DEFAULT_LAG_MAX = cast(int, BROKER_OPTIONS["replica.lag.time.max.ms"].default) / 1000  # seconds
 
 _NO_PRODUCERS: frozenset[int] = frozenset()
 
 NEW_LEADER_SECONDS = 360.0
-"""How long clients can take to leave a former leader.
+"""The time that clients can take to leave a former leader.
 
 By default, they keep its address for up to five minutes, and wait up to one for its response.
 """
@@ -375,6 +377,10 @@ class Partition:
     def high_watermark(self) -> int:
         return self.log.high_watermark
 
+    def may_need_flush(self) -> bool:
+        """Return whether records can wait for a flush. If not, they are durable once appended."""
+        return self.log.config.flush_messages != NEVER_SYNCED or self.sync_end > 0
+
     @property
     def durable_end(self) -> int:
         """The offset up to which this replica's records count as safely stored.
@@ -431,10 +437,7 @@ class Partition:
         if self.under_min_isr:
             return False
         log = self.log
-        if log.config.flush_messages != NEVER_SYNCED or self.sync_end:
-            end = self.durable_end
-        else:
-            end = log.log_end_offset
+        end = self.durable_end if self.may_need_flush() else log.log_end_offset
         for remote in self._awaited:
             if remote.log_end_offset < end:
                 end = remote.log_end_offset
@@ -519,7 +522,7 @@ class Partition:
             if header[ATTRIBUTES] & SYNC_MASK:
                 self.note_sync_flags(batch)
         if not self._awaited and not self.under_min_isr:  # otherwise followers must fetch first
-            if self._others or log.config.flush_messages != NEVER_SYNCED or self.sync_end:
+            if self._others or self.may_need_flush():
                 self.advance_high_watermark()
             else:
                 log.advance_high_watermark(log.log_end_offset)

@@ -5,6 +5,7 @@ import pytest
 from kavka.client.diagnostics import findings
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrResponse
 from kavka.replication.metadata import MetadataCache
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.testing import KavkaCluster
 from tests.support.cli import run
 
@@ -23,9 +24,16 @@ def doctor(cluster):
 def test_a_replaced_leader_with_correct_metadata_fails(cluster, monkeypatch):
     old = cluster.leader("orders")
     replicas = cluster._nodes[old].parts.replicas
+    apply = ControllerRequests.apply_leader_and_isr
+
+    def miss_on_old_leader(requests, request):
+        return (
+            LeaderAndIsrResponse() if requests._replicas is replicas else apply(requests, request)
+        )
+
     with monkeypatch.context() as patch:
         patch.setattr(MetadataCache, "supersedes", lambda *_: False)
-        patch.setattr(replicas, "apply_leader_and_isr", lambda _: LeaderAndIsrResponse())
+        patch.setattr(ControllerRequests, "apply_leader_and_isr", miss_on_old_leader)
         cluster.move_leader("orders")
         examined = doctor(cluster)
     assert examined.returncode == 1

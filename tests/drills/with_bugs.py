@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kavka.__main__ import main
-from kavka.replication.replicas.replica_manager import ReplicaManager
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.runtime.supervision import start_essential
 
 UNOPENABLE = "unopenable-topic"
@@ -26,13 +26,13 @@ def install(directory: Path) -> str:
 
 
 def _add_bugs() -> None:
-    apply_state = ReplicaManager._apply_state
+    apply_state = ControllerRequests._apply_state
 
-    def apply_or_raise(replicas: ReplicaManager, topic: str, *arguments):
+    def apply_or_raise(requests: ControllerRequests, topic: str, *arguments):
         with suppress(FileNotFoundError):
             if topic == Path(UNOPENABLE).read_text():
                 raise RuntimeError("a bug")
-        return apply_state(replicas, topic, *arguments)
+        return apply_state(requests, topic, *arguments)
 
     async def fail() -> None:
         raise RuntimeError("a bug")
@@ -40,7 +40,7 @@ def _add_bugs() -> None:
     def start_failing_task(*_: object) -> None:
         asyncio.get_running_loop().call_soon_threadsafe(start_essential, fail())
 
-    ReplicaManager._apply_state = apply_or_raise
+    ControllerRequests._apply_state = apply_or_raise
     signal.signal(signal.SIGUSR2, start_failing_task)
 
 

@@ -45,20 +45,20 @@ class _Copies:
 def watching_replacements(zookeeper, nodes):
     """Check the new replicas of a partition whenever a broker deletes its own."""
     copies = _Copies(zookeeper, nodes)
-    follow, stop = Partition.become_follower, ReplicaManager._stop
+    follow, stop = Partition.become_follower, ReplicaManager.stop_partition
 
     def note_and_follow(partition, *arguments):
         copies.note_follower(partition.topic_partition, partition.node_id)
         follow(partition, *arguments)
 
-    def check_and_stop(replicas, topic, index, delete):
+    def check_and_stop(replicas, topic, index, *, delete):
         if delete:
             copies.check_deletion(TopicPartition(topic, index), replicas.node_id)
-        stop(replicas, topic, index, delete)
+        stop(replicas, topic, index, delete=delete)
 
     with (
         mock.patch.object(Partition, "become_follower", note_and_follow),
-        mock.patch.object(ReplicaManager, "_stop", check_and_stop),
+        mock.patch.object(ReplicaManager, "stop_partition", check_and_stop),
     ):
         yield
 

@@ -10,6 +10,7 @@ from kavka.broker.cluster.recovery.rejoin import rejoin_broker
 from kavka.broker.world import World as Machine
 from kavka.config.broker import BrokerConfig
 from kavka.replication import znodes
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.directories import meta
 from tests.simulator.network import NetworkLoop
@@ -101,17 +102,19 @@ async def replicas_fail_to_start(nemesis: "Nemesis") -> None:
     rng = nemesis.world.random
     broken, *others = rng.sample(list(nemesis.nodes), len(nemesis.nodes))
     replicas = nemesis.nodes[broken].process.broker.replicas
-    apply_state = replicas._apply_state
+    apply_state = ControllerRequests._apply_state
 
-    def failing(*arguments: Any) -> Any:
+    def failing(requests: ControllerRequests, *arguments: Any) -> Any:
+        if requests._replicas is not replicas:
+            return apply_state(requests, *arguments)
         if rng.random() < 0.4:
             raise RuntimeError("a bug before the state is applied")
-        partition = apply_state(*arguments)
+        partition = apply_state(requests, *arguments)
         if rng.random() < 0.6:
             raise RuntimeError("a bug after the state is applied")
         return partition
 
-    replicas._apply_state = failing
+    ControllerRequests._apply_state = failing
     try:
         for broker in rng.sample(others, rng.choice((1, 2))):
             nemesis.down(broker)
@@ -119,7 +122,7 @@ async def replicas_fail_to_start(nemesis: "Nemesis") -> None:
             await nemesis.moment()
             nemesis.back(broker)
     finally:
-        del replicas._apply_state
+        ControllerRequests._apply_state = apply_state
 
 
 SNAPSHOT_PATTERNS = (disk_is_restored, disk_is_restored, replicas_fail_to_start)

@@ -5,6 +5,7 @@ import pytest
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k04_leader_and_isr as k04
 from kavka.protocol.messages import k05_stop_replica as k05
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import Cluster
 from tests.simulator.steps import kill, state
@@ -64,7 +65,7 @@ def test_a_former_controller_cannot_make_the_leader_follow(cluster):
         controller_epoch=replicas.controller_epoch - 1,
         topic_states=[k04.LeaderAndIsrTopicState(topic_name="t", partition_states=[follow])],
     )
-    response = deliver(cluster, replicas.apply_leader_and_isr, request)
+    response = deliver(cluster, ControllerRequests(replicas).apply_leader_and_isr, request)
     assert response.error_code == ErrorCode.STALE_CONTROLLER_EPOCH
     assert cluster.produce(b"next", to=2) is ErrorCode.NONE
     assert served(cluster) == [(0, b"kept"), (1, b"next")]

@@ -168,9 +168,8 @@ class ShareCoordinator:
 
     def on_elected(self, partition: int, leader_epoch: int) -> None:
         """Start loading a ``__share_group_state`` partition that this broker now leads."""
-        known = self._owned.get(partition)
-        if known is not None and leader_epoch > known.leader_epoch + 1:
-            self.on_resigned(partition)  # another broker may have been the coordinator in between
+        if self._owned.has_skipped_epoch(partition, leader_epoch):
+            self.on_resigned(partition)
         self._owned.elected(partition, leader_epoch)
 
     def on_resigned(self, partition: int) -> None:

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from kavka.broker import config_admin as subject
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
+from kavka.broker.config_describer import ConfigDescriber, ConfigSource
 from kavka.broker.handlers import (
     k32_describe_configs,
     k33_alter_configs,
@@ -92,7 +92,9 @@ class Harness:
         config_admin = ConfigAdmin(self.config, 7, metadata, self.store)  # type: ignore[arg-type]
         self.broker: Any = SimpleNamespace(
             config=self.config,
+            node_id=7,
             config_admin=config_admin,
+            config_describer=ConfigDescriber(self.config, 7, metadata, self.store),
             authorizer=None,
             clock=ManualClock(),
             scheduler=stub_broker().scheduler,
@@ -642,7 +644,7 @@ def test_log_levels_use_kafkas_names(logger: logging.Logger, level: int, word: s
 
 
 def test_enum_values_match_the_wire_codes() -> None:
-    assert [s.value for s in subject.ConfigSource] == [1, 2, 3, 4, 5, 6, 8]
+    assert [s.value for s in ConfigSource] == [1, 2, 3, 4, 5, 6, 8]
     assert ConfigResourceType.GROUP == 32
 
 

@@ -12,6 +12,7 @@ from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrTopicState,
 )
 from kavka.replication.partitions.purgatory import DelayedOperation
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
 from tests.support.partitions import FakeLog
@@ -49,7 +50,8 @@ class Case:
             partition_index=0, leader=leader, leader_epoch=epoch, isr=isr, replicas=ALL
         )
         topic = LeaderAndIsrTopicState(topic_name="t", partition_states=[state])
-        response = self.manager.apply_leader_and_isr(LeaderAndIsrRequest(topic_states=[topic]))
+        request = LeaderAndIsrRequest(topic_states=[topic])
+        response = ControllerRequests(self.manager).apply_leader_and_isr(request)
         assert response.partition_errors[0].error_code == ErrorCode.NONE
 
     def check(self) -> list[ErrorCode]:

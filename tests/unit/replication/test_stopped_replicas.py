@@ -17,6 +17,7 @@ from kavka.protocol.messages.k05_stop_replica import (
     StopReplicaTopicState,
 )
 from kavka.replication.partitions.partition import Partition
+from kavka.replication.replicas.controller_requests import ControllerRequests
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.clock import ManualClock
 from tests.support.partitions import FakeLog
@@ -40,16 +41,17 @@ def stopped(*, delete: bool, known: bool) -> tuple[ReplicaManager, Partition]:
         cast(Any, SimpleNamespace(notify=lambda _: None)),
         ManualClock(),
     )
+    requests = ControllerRequests(manager)
     for epoch, leader in enumerate((ME, OTHER)):
         state = LeaderAndIsrPartitionState(
             partition_index=0, leader=leader, leader_epoch=epoch, isr=[ME, OTHER], replicas=[1, 2]
         )
         topic = LeaderAndIsrTopicState(topic_name="t", partition_states=[state])
-        response = manager.apply_leader_and_isr(LeaderAndIsrRequest(topic_states=[topic]))
+        response = requests.apply_leader_and_isr(LeaderAndIsrRequest(topic_states=[topic]))
         assert response.partition_errors[0].error_code == ErrorCode.NONE
     partition = manager.partition("t", 0)
     stop = StopReplicaPartitionState(partition_index=0, leader_epoch=1, delete_partition=delete)
-    manager.stop_replica(
+    requests.stop_replica(
         StopReplicaRequest(
             topic_states=[StopReplicaTopicState(topic_name="t", partition_states=[stop])]
         )

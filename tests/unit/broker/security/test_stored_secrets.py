@@ -8,6 +8,7 @@ import pytest
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
+from kavka.broker.config_describer import ConfigDescriber
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode, KafkaError
 
@@ -47,6 +48,7 @@ class Broker:
     def __init__(self, settings: dict[str, str], store: Store) -> None:
         self.config = BrokerConfig(settings)
         self.overrides = BrokerOverrides(self.config, 7, store)
+        self.describer = ConfigDescriber(self.config, 7, None, store)
         self.config_admin = ConfigAdmin(self.config, 7, None, store)  # type: ignore[arg-type]
         store.load()
 
@@ -73,7 +75,7 @@ def test_a_secret_takes_effect_and_is_stored_encrypted(caplog: pytest.LogCapture
     assert "s3cret" not in store.stored[NAME]
     assert store.stored["log.retention.ms"] == "5"
     assert Broker(SECRET, store).effective_value == JAAS
-    (entry,) = (e for e in broker.config_admin.describe_broker("7") if e.name == NAME)
+    (entry,) = (e for e in broker.describer.describe_broker("7") if e.name == NAME)
     assert (entry.value, entry.sensitive) == (None, True)
     assert all(synonym.value is None for synonym in entry.synonyms)
     assert "s3cret" not in caplog.text and "encoder's" not in caplog.text
