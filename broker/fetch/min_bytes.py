@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 from kavka.broker.fetch.followers import has_stale_log_start, is_behind
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices
 from kavka.broker.fetch.reader import check_entry, may_redirect
-from kavka.broker.fetch.sessions import FetchContext
+from kavka.broker.fetch.sessions import FetchContext, FetchPartition
 from kavka.broker.security.authorization import AuthorizerProvider
 from kavka.protocol.errors import KafkaError
 from kavka.replication.partitions.partition import CONSUMER_REPLICA_ID, Partition
@@ -140,18 +140,17 @@ class FetchCount:
     def _count(self, partition: Partition) -> int:
         """Return the most that a read of one partition could add towards ``min_bytes``."""
         options = self._options
-        log, replica_id = partition.log, options.replica_id
+        log = partition.log
         entry = self._context.find(partition.topic, partition.topic_id, partition.index)
         if entry is None or log.health.offline is not None:
             return MUST_READ
-        if options.magic < 2 and not log.config.message_downconversion_enable:
+        is_conversion_refused = options.magic < 2 and not log.config.message_downconversion_enable
+        if is_conversion_refused:
             return MUST_READ
+        replica_id = options.replica_id
         offset = entry.fetch_offset
-        if replica_id != CONSUMER_REPLICA_ID:
-            if is_behind(partition, replica_id, offset) or has_stale_log_start(entry, log):
-                return MUST_READ  # it may get more than records
-            if options.selector is not None and log.high_watermark > entry.sent_high_watermark:
-                return MUST_READ
+        if replica_id != CONSUMER_REPLICA_ID and self._has_news_for_follower(partition, entry):
+            return MUST_READ
         try:
             if check_entry(entry, partition, options) is not None:
                 return MUST_READ
@@ -160,3 +159,14 @@ class FetchCount:
         except KafkaError:
             return MUST_READ
         return MUST_READ if size is None else size
+
+    def _has_news_for_follower(self, partition: Partition, entry: FetchPartition) -> bool:
+        """Return whether a follower's read may give it more than records."""
+        options = self._options
+        log = partition.log
+        if is_behind(partition, options.replica_id, entry.fetch_offset):
+            return True
+        if has_stale_log_start(entry, log):
+            return True
+        serves_consumers = options.selector is not None
+        return serves_consumers and log.high_watermark > entry.sent_high_watermark

@@ -169,6 +169,10 @@ class GroupPartition(OwnedPartition):
         """Record that a producer's open transaction contains offsets of this group."""
         self._in_transactions.setdefault(producer_id, set()).add(group_id)
 
+    def note_synced(self, producer_id: int, offset: int) -> None:
+        """Record that a producer's open transaction has a synced batch at ``offset``."""
+        self.synced_transactions[producer_id] = offset
+
     def end_transaction(self, producer_id: int, committed: bool, marker_offset: int) -> None:
         """Commit or abort a producer's pending offsets for the marker at ``marker_offset``.
 

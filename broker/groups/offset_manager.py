@@ -231,19 +231,19 @@ class OffsetManager:
         placed: list[PlacedCommit] = []
 
         def apply(first: int) -> None:
-            placed.extend((*offset, position) for position, offset in enumerate(offsets, first))
+            for position, (partition, value) in enumerate(offsets, first):
+                placed.append((partition, value, position))
             if producer is None:
                 for partition, value, position in placed:
                     group.offsets.begin(partition, position, value.offset)
-            else:
-                # Register at append time: the marker's replication may be reported before ours.
-                for partition, value, position in placed:
-                    group.offsets.put_transactional(
-                        producer.producer_id, partition, value, position
-                    )
-                owned.note_transaction(producer.producer_id, group.group_id)
-                if sync:
-                    owned.synced_transactions[producer.producer_id] = first
+                return
+            # Register at append time: the marker's replication may be reported before ours.
+            producer_id = producer.producer_id
+            for partition, value, position in placed:
+                group.offsets.put_transactional(producer_id, partition, value, position)
+            owned.note_transaction(producer_id, group.group_id)
+            if sync:
+                owned.note_synced(producer_id, first)
 
         def respond(code: ErrorCode) -> None:
             error = commit_error(code)
@@ -299,7 +299,7 @@ class OffsetManager:
 
         def apply(first: int) -> None:
             if owned is not None and producer is not None:
-                owned.synced_transactions[producer.producer_id] = first
+                owned.note_synced(producer.producer_id, first)
 
         self._journal.write(
             index,

@@ -21,7 +21,7 @@ _HOURS_BEHIND_UTC_MAX: Final = 12
 
 
 class _OtherReading(NamedTuple):
-    """What the user probably meant by an argument that is parsed as another time."""
+    """The probable meaning of an argument that is parsed as another time."""
 
     explanation: str  # the words between "because" and the kind
     kind: str

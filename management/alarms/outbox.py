@@ -18,7 +18,7 @@ from kavka.management.alarms.evaluation import OPEN_MAX, PAST_MAX, Alarm
 from kavka.runtime.standing_problems import DETAILS_MAX, Kind
 
 RETRY_HOURS: Final = 24
-"""How long after an alarm has cleared its notifications are still sent."""
+"""The time after an alarm has cleared during which its notifications are still sent."""
 _HOUR_MS: Final = 3_600_000
 _RETRY_MS: Final = RETRY_HOURS * _HOUR_MS
 _RESOLUTION_MS: Final = 8 * 24 * _HOUR_MS  # a channel may be active on only one day of the week

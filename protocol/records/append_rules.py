@@ -160,16 +160,24 @@ class AppendRules:
         (base_offset, length, _, magic, crc, attributes, last_offset_delta, first_timestamp,
          max_timestamp, producer_id, _, base_sequence, count) = fields
         # fmt: on
+        # One condition, because this runs for every batch, and names for its parts would cost time.
         if (
+            # The data is exactly one batch of the current format.
             magic != 2
             or length != size - LOG_OVERHEAD
+            # Its offsets start at 0, and have no gaps.
             or base_offset
             or count != last_offset_delta + 1
+            # The connection is trusted with so many records.
             or not 0 < count <= trusted_records
+            # Its flags and its compression are the usual ones.
             or (attributes and not self._accepts(attributes, data, count, produce_version))
+            # Uncompressed records fit into its size.
             or (count * MIN_RECORD_SIZE + HEADER_SIZE > size and not attributes & CODEC_MASK)
+            # An idempotent producer has sent a sequence.
             or (base_sequence < 0 and producer_id >= 0)
-            or max_timestamp < NO_TIMESTAMP  # this line and the next inline is_plausible()
+            # Its timestamps pass is_plausible(), and are not too far ahead.
+            or max_timestamp < NO_TIMESTAMP
             or (max_timestamp != first_timestamp and (max_timestamp < first_timestamp or count < 2))
             or (max_timestamp > now_ms and max_timestamp - now_ms > self.after_max_ms)
             or crc32c(data[_CHECKSUMMED]) != crc

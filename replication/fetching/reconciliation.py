@@ -98,16 +98,16 @@ class OutOfRange(Enum):
     AHEAD = auto()  # truncate: after an unclean election, the leader lacks this replica's newest
     IN_RANGE = auto()  # fetch again: the leader's log has changed since its response
     HAS_LOST_RECORDS = auto()  # replace the log, which sets aside the records that the leader lost
-    BEHIND_LOSS = auto()  # start again, without taking the leader's loss for a deletion
-    BEHIND_DELETION = auto()  # start again: the leader has deleted all that this replica has
+    BEHIND = auto()  # start again: the leader has deleted all that this replica has
 
 
 def out_of_range(ours: range, leaders: range, deleted_before: int) -> OutOfRange:
     """Return the case that decides how a follower gets back into the leader's offsets.
 
-    The leader has deleted the offsets below ``deleted_before`` on purpose. It is -1 if unknown.
+    The leader has deleted the offsets below ``deleted_before`` on purpose, and lost those from
+    there to its start.
     """
-    leader_lost_head = 0 <= deleted_before < leaders.start
+    leader_lost_head = deleted_before < leaders.start
     has_undeleted_records = max(deleted_before, ours.start) < ours.stop
     if ours.stop > leaders.stop:
         return OutOfRange.AHEAD
@@ -115,9 +115,7 @@ def out_of_range(ours: range, leaders: range, deleted_before: int) -> OutOfRange
         return OutOfRange.IN_RANGE
     if leader_lost_head and has_undeleted_records:
         return OutOfRange.HAS_LOST_RECORDS
-    if leader_lost_head:
-        return OutOfRange.BEHIND_LOSS
-    return OutOfRange.BEHIND_DELETION
+    return OutOfRange.BEHIND
 
 
 log = get_logger("kavka.replication.fetching")
@@ -357,7 +355,7 @@ class LogReconciler:
         """Truncate or reset the local log so that it ends within the leader's offset range."""
         partition_log = state.partition.log
         ours = range(partition_log.log_start_offset, partition_log.log_end_offset)
-        if not 0 <= deleted_before < start:  # the leader has lost no segment
+        if not 0 <= deleted_before < start:  # the leader names no lost segment
             deleted_before = start
         has_deleted_more = partition_log.deleted_before > deleted_before
         if has_deleted_more and state.partition.may_lack_reused_offsets:
@@ -374,7 +372,7 @@ class LogReconciler:
             case OutOfRange.HAS_LOST_RECORDS:
                 why = "the leader has lost its oldest segments"
                 self._partitions.replace_log(state, start, why)
-            case OutOfRange.BEHIND_LOSS | OutOfRange.BEHIND_DELETION:
+            case OutOfRange.BEHIND:
                 self._reset(state, start, deleted_before)
 
     def _reset(self, state: PartitionFetchState, start: int, deleted_before: int) -> None:

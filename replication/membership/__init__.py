@@ -1,1 +1,1 @@
-"""What the metadata store records about each broker, from its registration to its eviction."""
+"""The metadata store's records of each broker, from its registration to its eviction."""

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 READ_SECONDS: Final = 1.0
-"""How long a read waits for ZooKeeper before it falls back to cached data."""
+"""The time that a read waits for ZooKeeper before it falls back to cached data."""
 
 
 class StoreMonitor:

@@ -181,12 +181,15 @@ class LogDirectories:
     def _loss_in(self, found: Log, directory: LogDirectory) -> DataLoss:
         """Return which records a log that still exists may have lost."""
         lost = found.lost_tail
-        if not (self.lost_unsynced_writes or directory.is_replaced or lost):
+        may_have_lost = self.lost_unsynced_writes or directory.is_replaced or lost is not None
+        if not may_have_lost:
             return DataLoss.NONE
-        syncs = found.config.syncs_writes and not directory.may_be_snapshot
-        kept_acknowledged = syncs or not directory.lost_unsynced_writes
-        is_short = lost and (lost.had_intact or lost.end_offset > found.log_end_offset)
-        if kept_acknowledged and not directory.is_replaced and not is_short:
+        has_synced_all = found.config.syncs_writes and not directory.may_be_snapshot
+        kept_acknowledged = has_synced_all or not directory.lost_unsynced_writes
+        had_more_records = lost is not None and (
+            lost.had_intact or lost.end_offset > found.log_end_offset
+        )
+        if kept_acknowledged and not directory.is_replaced and not had_more_records:
             return DataLoss.UNACKNOWLEDGED
         if not found.log_end_offset:
             return DataLoss.EMPTY

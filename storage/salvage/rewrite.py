@@ -138,7 +138,7 @@ class Salvage:
             rng=rng,
             open_files=OpenFiles(4),
             producer_expiration_ms=2**62,
-            evidence=stored.evidence,
+            evidence=stored.evidence._replace(log_start_offset=0),  # salvage deletes no segment
             knows_config=False,
             keys=stored.keys,
         )

@@ -1,4 +1,4 @@
-"""What a broker confirms also holds if its ZooKeeper server lags behind the ensemble."""
+"""A broker's confirmations also hold if its ZooKeeper server lags behind the ensemble."""
 
 import re
 from collections.abc import Callable

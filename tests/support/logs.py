@@ -117,8 +117,8 @@ class PartitionDir:
                 is_clean=clean,
                 lost_writes=not clean,
                 is_compacted=self.config.compact,
+                log_start_offset=log_start_offset,
             ),
-            log_start_offset=log_start_offset,
             topic_id=topic_id,
             keys=self.keys,
         )

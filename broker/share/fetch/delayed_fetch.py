@@ -353,18 +353,26 @@ class DelayedShareFetch(DelayedOperation):
         self._budget.cancel_wait(self._request.connection, self._memory_freed)
         results = [result for result in self._results.values() if result.size]
         slices = [each.records for each in results if isinstance(each.records, FetchSlice)]
-        if slices and self._limits.charge is not None and not self._limits.charge(slices):
+        charge = self._limits.charge
+        is_over_limit = bool(slices) and charge is not None and not charge(slices)
+        if is_over_limit:
             for result in results:
                 self._cancel(result)
-            results, slices = [], []
-        encrypted_size = sum(each.size for each in slices if isinstance(each, EncryptedSlice))
-        if encrypted_size > INLINE_DECRYPTION_BYTES_MAX or any(
-            map(self._must_verify, results, slices)
-        ):
+            self._respond([], [])
+        elif self._needs_thread(results, slices):
             self._budget.reserve(self._memory)
             run_in_background(self._broker, self._respond_later(results, slices))
         else:
             self._respond(results, [_load(each) for each in slices])
+
+    def _needs_thread(
+        self, results: Sequence[PartitionResult], slices: Sequence[FetchSlice]
+    ) -> bool:
+        """Return whether the records are too costly to load, verify or decrypt on the loop."""
+        encrypted_size = sum(each.size for each in slices if isinstance(each, EncryptedSlice))
+        if encrypted_size > INLINE_DECRYPTION_BYTES_MAX:
+            return True
+        return any(map(self._must_verify, results, slices))
 
     def _must_verify(self, result: PartitionResult, records: FetchSlice) -> bool:
         assert result.share is not None

@@ -26,7 +26,7 @@ _OUTPUT_BYTES: Final = 20_000
 
 
 class Job(NamedTuple):
-    """What a process has to run."""
+    """The work of one process."""
 
     test: str
     run: str | None  # such as "expel@2"; None only counts the occasions

@@ -76,10 +76,9 @@ def test_a_log_that_was_emptied_keeps_its_new_sources_bounds_through_a_power_los
         (OutOfRange.IN_RANGE, range(30), 0),
         (OutOfRange.IN_RANGE, range(20), 0),
         (OutOfRange.HAS_LOST_RECORDS, range(19), 0),
-        (OutOfRange.BEHIND_LOSS, range(19), 19),
-        (OutOfRange.BEHIND_LOSS, range(19, 19), 0),
-        (OutOfRange.BEHIND_DELETION, range(19), 20),
-        (OutOfRange.BEHIND_DELETION, range(19), -1),
+        (OutOfRange.BEHIND, range(19), 19),
+        (OutOfRange.BEHIND, range(19, 19), 0),
+        (OutOfRange.BEHIND, range(19), 20),
     ],
 )
 def test_offset_out_of_range(case, ours, deleted_before):
