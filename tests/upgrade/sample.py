@@ -26,6 +26,7 @@ from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegis
 from tests.support.broker_process import free_port, wait_for
 
 HERE = Path(__file__).parent
+FORMATS = range(1, 12)
 FIRST_TIMESTAMP = 1_750_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EVENTS = [(f"key-{n % 7}".encode(), f"event-{n}".encode()) for n in range(200)]
@@ -85,6 +86,10 @@ STOCK_OFFSETS = [2, 4, 5]  # of the records that compaction has left
 
 # Format 10 adds the leader epoch of a deleted topic, above which its namesake must start.
 DELETED_TOPIC = "drafts"
+
+
+def formats_since(first: int) -> range:
+    return range(first, FORMATS.stop)
 
 
 def archive(storage_format: int) -> Path:

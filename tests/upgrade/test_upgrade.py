@@ -1,10 +1,7 @@
 """Data directories of released versions open completely and accept new writes.
 
-Format 1 was recorded with commit b6e476d, format 2 (encrypted) with commit 2136333, format 3
-(with a share group and schemas) with commit c9b578b, and format 5 with commit e754636. Formats 7
-and 8 (with a dead letter and a compacted log) are those of 0.7.0 and 0.8.0. Format 9 (with a
-topic id beside each committed offset) is that of 0.9.0, format 10 (with a deleted topic's
-leader epoch) that of 0.10.0, and format 11 (with the sync flag in internal topics) that of 0.11.0.
+Formats 1 and 2 (encrypted) are those of the two releases 0.1.0, and each later format N is that of
+release 0.N.0. ``docs/upgrade.md`` names the commits, and ``sample.py`` what each sample holds.
 """
 
 import pytest
@@ -16,7 +13,7 @@ from tests.upgrade import sample
 from tests.upgrade.sample import read
 
 
-@pytest.fixture(scope="module", params=[1, 2, 3, 5, 7, 8, 9, 10, 11], ids="format-{}".format)
+@pytest.fixture(scope="module", params=sample.FORMATS, ids="format-{}".format)
 def upgraded(request, tmp_path_factory):
     """Yield the client settings of a broker on a sample: anonymous, and as the sample's user."""
     directory = tmp_path_factory.mktemp("upgrade")
@@ -70,7 +67,7 @@ def test_transactions_continue_and_the_stored_user_reads_them(upgraded):
     assert set(admin.AdminClient(user).list_topics(timeout=60).topics) == {"payments"}
 
 
-@pytest.fixture(scope="module", params=[3, 5, 7, 8, 9, 10, 11], ids="format-{}".format)
+@pytest.fixture(scope="module", params=sample.formats_since(3), ids="format-{}".format)
 def since_3(request, tmp_path_factory):
     """Yield a broker on a sample that has a share group and schemas."""
     directory = tmp_path_factory.mktemp("upgrade")
@@ -110,7 +107,7 @@ def test_schemas_keep_their_ids_and_new_ones_get_the_next(since_3):
     assert client.register_schema("new", Schema('"long"', "AVRO")) == len(sample.SCHEMAS) + 1
 
 
-@pytest.mark.parametrize("storage_format", [7, 8, 9, 10, 11])
+@pytest.mark.parametrize("storage_format", sample.formats_since(7))
 def test_the_gaps_of_compaction_and_the_dead_letter_are_kept(storage_format, tmp_path):
     with running_broker(tmp_path / "data", sample.unpack(storage_format, tmp_path)) as broker:
         address = {"bootstrap.servers": broker.bootstrap}
@@ -120,7 +117,7 @@ def test_the_gaps_of_compaction_and_the_dead_letter_are_kept(storage_format, tmp
     assert int(dict(letter.headers())["__dlq.errors.offset"]) == sample.REJECTED_JOB
 
 
-@pytest.mark.parametrize("storage_format", [10, 11])
+@pytest.mark.parametrize("storage_format", sample.formats_since(10))
 def test_a_deleted_topics_namesake_starts_at_a_higher_leader_epoch(storage_format, tmp_path):
     with running_broker(tmp_path / "data", sample.unpack(storage_format, tmp_path)) as broker:
         address = {"bootstrap.servers": broker.bootstrap}
