@@ -369,6 +369,7 @@ class TransactionCoordinator:
         *,
         transaction_v2: bool = False,
         sync: bool = False,
+        is_from_client: bool = False,
     ) -> None:
         """Handle AddPartitionsToTxn, and call ``done`` with the resulting error code.
 
@@ -387,6 +388,7 @@ class TransactionCoordinator:
             self._clock.wall_ms(),
             transaction_v2=transaction_v2,
             sync=sync or self._any_synced(partitions),
+            is_from_client=is_from_client,
         )
         self.run(owned, transaction, effects)
 
@@ -404,7 +406,9 @@ class TransactionCoordinator:
             if has_disconnected():  # a transaction that began now might stay open until its timeout
                 done(ErrorCode.CONCURRENT_TRANSACTIONS)
             else:
-                self.add_partitions(transactional_id, identity, partitions, done)
+                self.add_partitions(
+                    transactional_id, identity, partitions, done, is_from_client=True
+                )
 
         self.when_idle(transactional_id, resume)
 

@@ -264,6 +264,7 @@ class Transaction:
         *,
         transaction_v2: bool = False,
         sync: bool = False,
+        is_from_client: bool = False,
     ) -> list[TransactionEffect]:
         """Handle AddPartitionsToTxn and AddOffsetsToTxn.
 
@@ -279,6 +280,8 @@ class Transaction:
         if current.state is TransactionState.ONGOING:
             is_synced = sync or current.is_synced
             if added <= current.partitions and is_synced == current.is_synced:
+                if is_from_client:
+                    return self._confirm_retry(callback)
                 return [RespondToProducer(callback, ProducerResult(ErrorCode.NONE))]
             image = current._replace(
                 partitions=current.partitions | added, updated_ms=now_ms, is_synced=is_synced
@@ -306,8 +309,8 @@ class Transaction:
             ended = (
                 TransactionState.COMPLETE_COMMIT if committed else TransactionState.COMPLETE_ABORT
             )
-            if current.state is ended:  # a retry
-                return [RespondToProducer(callback, ProducerResult(ErrorCode.NONE))]
+            if current.state is ended:
+                return self._confirm_retry(callback)
             error = ErrorCode.INVALID_TXN_STATE
         if error is not ErrorCode.NONE:
             return [RespondToProducer(callback, ProducerResult(error))]
@@ -422,6 +425,17 @@ class Transaction:
         )
         self._pending = _Pending(image, callback, success, last)
         return [StoreTransaction(image)]
+
+    def _confirm_retry(self, callback: ResultCallback) -> list[TransactionEffect]:
+        """Store the state again, and then acknowledge a request that has had its effect already.
+
+        In transaction version 1, all transactions of a producer have the same epoch. To a
+        coordinator that has not learned of its successor, a request for a later transaction can
+        therefore look like a retry. Only the real coordinator gets the write replicated.
+        """
+        assert self._pending is None
+        self._pending = _Pending(self.current, callback, ProducerResult(ErrorCode.NONE), self._last)
+        return [StoreTransaction(self.current)]
 
     def overdue(self, error: ErrorCode) -> list[TransactionEffect]:
         """Respond with ``error``, and keep the change pending until :meth:`stored` is called."""
