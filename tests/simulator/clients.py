@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import functools
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
@@ -144,8 +144,8 @@ class Client:
         await asyncio.sleep(self.world.random.uniform(0.005, 0.6 if calm else 0.1))
 
 
-class Producer(Client):
-    """An idempotent producer with acks=all that retries until its batches are acknowledged."""
+class Sender(Client):
+    """The part of an idempotent producer that retries its batches until they are acknowledged."""
 
     pipelines = False  # whether several batches are in flight at once
 
@@ -162,20 +162,6 @@ class Producer(Client):
         self.tp = tp
         self.history = history
         self.sent = 0  # records acknowledged so far
-        self.idle = True
-        self.loop.start(self._run())
-
-    async def _run(self) -> None:
-        while True:
-            self.idle = True
-            await self.pause()
-            if self.stopping:
-                continue
-            self.idle = False
-            count = self.world.random.randint(1, 4)
-            values = [f"{self.number}.{self.sent + index}".encode() for index in range(count)]
-            await self._send(values)
-            self.sent += count
 
     async def _send(self, values: list[bytes]) -> None:
         # A leader accepts any sequence from an unknown producer, so send the first batch alone.
@@ -208,7 +194,9 @@ class Producer(Client):
                 for earlier in [each for each in left if each < sequence]:
                     self.history.acknowledge(self.tp, left.pop(earlier), -1)
                 self.history.acknowledge(self.tp, left.pop(sequence), result.base_offset)
-        leader = link.address.node_id
+        self._check_errors(codes, link.address.node_id)
+
+    def _check_errors(self, codes: list[ErrorCode], leader: int) -> None:
         if all(code in DATA_LOSS_ERRORS for code in codes) and self.is_the_leader(self.tp, leader):
             self.world.violation(
                 f"producer {self.number} got {codes[0].name} from {leader}: "
@@ -240,6 +228,27 @@ class Producer(Client):
                 )
             ],
         )
+
+
+class Producer(Sender):
+    """An idempotent producer with acks=all that keeps sending."""
+
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self.idle = True
+        self.loop.start(self._run())
+
+    async def _run(self) -> None:
+        while True:
+            self.idle = True
+            await self.pause()
+            if self.stopping:
+                continue
+            self.idle = False
+            count = self.world.random.randint(1, 4)
+            values = [f"{self.number}.{self.sent + index}".encode() for index in range(count)]
+            await self._send(values)
+            self.sent += count
 
 
 class AcksOneProducer(Producer):

@@ -20,6 +20,10 @@ class LaggingStore(SimStore):
         self._writes = set()
         super().__init__(zookeeper, broker_id, loop)
 
+    @property
+    def is_stalled(self):
+        return self._old_tree is not None
+
     def stall(self):
         self._old_tree = Tree(":memory:")
         self._old_tree._run("DELETE FROM node")

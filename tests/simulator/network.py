@@ -106,6 +106,17 @@ class Network:
                 if link.direction == (source, destination):
                     link.resume()
 
+    def hold_requests(self, source: int, destination: int) -> list["Link"]:
+        """Delay the requests on the present connections until ``Link.release``, and return those.
+
+        The destination learns of nothing meanwhile, not even of the death of the source.
+        """
+        links = [link for link in self.links if link.direction == (source, destination)]
+        for link in links:
+            del self.links[link]
+            link.held = []
+        return links
+
     def heal_all(self) -> None:
         for source, destination in sorted(self._rejected | self._blocked):
             self.admit(source, destination)
@@ -183,10 +194,14 @@ class Link:
         self.server = Socket(self, server)
         self._arrivals = {self.client: 0.0, self.server: 0.0}  # latest arrival time at each end
         self._stalled: list[tuple[Transport | Socket, bytes]] = []
+        self.held: list[bytes] | None = None  # see Network.hold_requests
         network.links[self] = None
 
     def deliver(self, to: "Transport | Socket", data: bytes) -> None:
         """Deliver bytes to one end. Empty ``data`` means EOF."""
+        if self.held is not None and to is self.server:
+            self.held.append(data)
+            return
         if self.network.is_silent(self.direction):
             self._stalled.append((to, data))
             return
@@ -205,6 +220,14 @@ class Link:
         stalled, self._stalled = self._stalled, []
         for to, data in stalled:
             self.deliver(to, data)
+
+    def release(self) -> None:
+        """Deliver the held requests, even across a cut, and reset the connection a little later."""
+        held, self.held = self.held or [], None
+        for data in held:
+            self.server.loop.call_soon(self.server.arrive, data)
+        for end in (self.client, self.server):
+            end.loop.call_later(0.05, end.lost)
 
     def reset(self) -> None:
         """Reset the connection. Each end notices after its own delay."""

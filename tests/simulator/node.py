@@ -81,6 +81,7 @@ class Node:
         self._capacity = self.fs.capacity
         self.process: Process | None = None
         self.producer_ids_from_clock = False
+        self.store_class: type[SimStore] | None = None  # replaces SimStore
         self.starts = 0
         self.boots = 0  # times the machine has booted
         self.mounts = 0  # times its disks were remounted
@@ -215,7 +216,7 @@ class Process:
         self.store: SimStore | None = None  # the broker's own session, which it opens first
 
         async def open_store(config: BrokerConfig, directory: str, clock: Clock) -> SimStore:
-            store = SimStore(node.zookeeper, node.broker_id, self.loop)
+            store = (node.store_class or SimStore)(node.zookeeper, node.broker_id, self.loop)
             self.store = self.store or store
             return store
 

@@ -14,6 +14,7 @@ import traceback
 from asyncio import events
 from collections import deque
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, ClassVar
 
 START_MS = 1_600_000_000_000
@@ -69,6 +70,7 @@ class World:
         self.random = random.Random(seed)
         self.now = 0.0
         self.slowness = 0.0  # probability that a thread pool job or ZooKeeper message is delayed
+        self.delays_completions = False  # whether time passes between a job's effect and its end
         self.violations: list[str] = []
         self.trace: list[str] = []
         # Futures that complete on the next cluster change, or when a client next sends records.
@@ -100,6 +102,10 @@ class World:
         if self.slowness and self.random.random() < self.slowness:
             return self.random.choice((0.05, 0.5)) * self.random.random()
         return 0.0
+
+    def completion_delay(self) -> float:
+        """Return the seconds between a thread's work and the moment when its loop learns of it."""
+        return self.random.choice((0.001, 0.005, 0.02)) * self.random.random() + self.drag()
 
     def violation(self, text: str) -> None:
         self.note(f"VIOLATION {text}")
@@ -193,6 +199,7 @@ class Loop(asyncio.AbstractEventLoop):
         self.dead = False
         self.paused = False
         self.backlog: list[Handle] = []  # callbacks deferred while paused
+        self.outbox: list[Callable[[], object]] | None = None  # set while a thread's job runs
         world.loops.append(self)
         # strong references, to prevent garbage collection
         self._tasks: list[asyncio.Task[Any]] = []
@@ -245,7 +252,11 @@ class Loop(asyncio.AbstractEventLoop):
     def call_soon(self, callback: Any, *args: Any, context: Any = None) -> Any:
         return self._call(0.0, callback, args, context)
 
-    call_soon_threadsafe = call_soon
+    def call_soon_threadsafe(self, callback: Any, *args: Any, context: Any = None) -> Any:
+        if self.outbox is None:
+            return self._call(0.0, callback, args, context)
+        context = context or contextvars.copy_context()
+        return self.outbox.append(partial(self._call, 0.0, callback, args, context))
 
     def call_later(self, delay: float, callback: Any, *args: Any, context: Any = None) -> Any:
         return self._call(self.world.now + delay, callback, args, context)
@@ -284,11 +295,17 @@ class Loop(asyncio.AbstractEventLoop):
             if future.cancelled():
                 return
             try:
-                result = func(*args)
+                set_outcome = partial(future.set_result, func(*args))
             except Exception as error:
-                future.set_exception(error)
+                set_outcome = partial(future.set_exception, error)
+            if self.world.delays_completions:
+                self.call_later(self.world.completion_delay(), complete, set_outcome)
             else:
-                future.set_result(result)
+                set_outcome()
+
+        def complete(set_outcome: Callable[[], None]) -> None:
+            if not future.cancelled():
+                set_outcome()
 
         self.call_later(self.world.random.uniform(0.0001, 0.005) + self.world.drag(), work)
         return future
@@ -320,6 +337,8 @@ class SimWorkers:
         self._loop = loop
         self._ordered = limit == 1
         self._jobs: list[Callable[[], None]] = []
+        # For each job that has had its effect, the callbacks that have yet to reach the loop.
+        self._outboxes: dict[object, list[Callable[[], object]]] = {}
 
     def submit(self, job: Callable[[], None]) -> None:
         self._jobs.append(job)
@@ -334,14 +353,35 @@ class SimWorkers:
         if self._ordered:
             while self._jobs:
                 first = self._jobs.pop(0)
-                first()
+                self._work(first)
                 if first is job:
                     return
         else:
             self._jobs.remove(job)
+            self._work(job)
+
+    def _work(self, job: Callable[[], None]) -> None:
+        loop = self._loop
+        if not loop.world.delays_completions:
             job()
+            return
+        key = object()
+        loop.outbox = self._outboxes[key] = []
+        try:
+            job()
+        finally:
+            loop.outbox = None
+        loop.call_later(loop.world.completion_delay(), self._complete, key)
+
+    def _complete(self, key: object) -> None:
+        """Pass a job's callbacks to the loop. A single thread ends its earlier jobs first."""
+        while key in self._outboxes:
+            for post in self._outboxes.pop(next(iter(self._outboxes)) if self._ordered else key):
+                post()
 
     def wait(self, timeout: float | None = None) -> None:
+        for key in [*self._outboxes]:
+            self._complete(key)
         while self._jobs:
             self._jobs.pop(0)()
 

@@ -307,6 +307,7 @@ class PowerLossFileSystem(FileSystem):
         self.kill_at: int | None = None
         self.failures: dict[int, int] = {}
         self.write_back_error = 0
+        self.on_failed_write_back: Callable[[], None] = lambda: None
         self._errors = WriteErrors()
         self.trace: list[str] | None = None  # log of calls, for debugging
         self.on_kill: random.Random | None = None  # decides how much of a write completes at a kill
@@ -391,6 +392,7 @@ class PowerLossFileSystem(FileSystem):
         elif inode.dirty_pages():
             inode.fail_write_back(code)
             self._errors.add(code)
+            self.on_failed_write_back()
 
     def _keeps(self, rng: random.Random, ordered: bool) -> Callable[[Change], bool]:
         directories = [*self._directories(self.root)]

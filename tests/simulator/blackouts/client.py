@@ -253,6 +253,7 @@ class ShareConsumer(Client):
     """A member of a share group, with a new share session for each poll."""
 
     wait_ms = 1000
+    max_records = 100
     heartbeat_interval = 5.0
 
     def __init__(self, site: Site, topic: str, topic_id: bytes, member_id: str) -> None:
@@ -284,12 +285,20 @@ class ShareConsumer(Client):
                 await self.join()
                 heartbeat_at = self.site.world.now + self.heartbeat_interval
 
-    async def _poll(self, link: BrokerClient, process: Any) -> None:
+    async def acquire(self, link: BrokerClient) -> k78.ShareFetchResponse:
+        """Open a share session, and fetch once."""
         wanted = k78.FetchTopic(topic_id=self.topic_id, partitions=[k78.FetchPartition()])
         request = k78.ShareFetchRequest(
-            max_wait_ms=self.wait_ms, min_bytes=1, max_records=100, topics=[wanted], **self.member
+            max_wait_ms=self.wait_ms,
+            min_bytes=1,
+            max_records=self.max_records,
+            topics=[wanted],
+            **self.member,
         )
-        response = await self.exchange(link, request, k78.ShareFetchResponse, 2)
+        return await self.exchange(link, request, k78.ShareFetchResponse, 2)
+
+    async def _poll(self, link: BrokerClient, process: Any) -> None:
+        response = await self.acquire(link)
         batches = []
         for data in (each for topic in response.responses for each in topic.partitions):
             values = dict(values_of(bytes(data.records or b"")))

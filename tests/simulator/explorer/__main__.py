@@ -28,6 +28,7 @@ def parse_arguments() -> argparse.Namespace:
     add("--seconds", type=float, default=60, help="CPU time for fresh seeds (default: 60)")
     add("--first", type=int, default=secrets.randbelow(10**12), help="the first fresh seed")
     add("--shrink", type=float, default=60, help="CPU seconds to shrink a failure (default: 60)")
+    add("--fail-fast", action="store_true", help="stop at the first failure")
     add("--trace", action="store_true", help="print the events and the brokers' logs")
     add("--mutant", choices=LOSSES, metavar="LOSS", help="put a loss of losses.py back")
     return parser.parse_args()
@@ -84,6 +85,8 @@ def explore(options: argparse.Namespace) -> int:
             print(f"# {name} ({schedule.shape}): {result.problem}", flush=True)
             if options.shrink and not options.trace:
                 print_shrunk(schedule, result, options.shrink)
+            if options.fail_fast:
+                break
     if not options.schedules:
         print(f"{'times':>9} {'runs':>7}")
         for name, count in sorted(totals.items()):

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import NamedTuple
 
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication.znodes import StateNode
 from tests.simulator.explorer.site import Site
 from tests.simulator.node import Node
@@ -41,6 +42,7 @@ class Replicas:
         self._failures: dict[int, _Failure] = {}
         self._written_back: dict[int, float] = defaultdict(lambda: NEVER)
         self._state: StateNode | None = None
+        self.rejoined: list[int] = []  # followers that are in the ISR again after a failure
         self.may_elect_unclean = False  # by the topic's config
         self.has_unclean_request = False  # since the last inspection
         self.survives_one_failure = "min-isr-2" in site.features
@@ -73,6 +75,8 @@ class Replicas:
             node = self._site.nodes[number]
             if node.is_ready and node.starts > self._failures[number].starts:
                 del self._failures[number]
+                if state.leader not in (number, NO_LEADER):
+                    self.rejoined.append(number)
         in_sync = state.complete or state.last_known
         if not in_sync or not self._failures.keys() >= set(in_sync):
             return

@@ -12,7 +12,7 @@ from tests.simulator.blackouts.site import FATES
 from tests.simulator.explorer.exposure import Loss
 from tests.simulator.explorer.features import DAY, HOUR, THREE_HOSTS
 from tests.simulator.explorer.model import Ledger, Model
-from tests.simulator.node import Node
+from tests.simulator.node import Node, Process
 from tests.simulator.store import Backup
 from tests.support.power_loss_fs import PowerLossFileSystem
 
@@ -33,10 +33,15 @@ class Faults:
         self.site = model.site
         self.snapshots: dict[Node, Snapshot] = {}
         self._ends: list[Callable[[], None]] = []
+        self._failed_syncs: set[Process] = set()  # the processes that have had one
 
     def _end_later(self, rng: Random, end: Callable[..., None], *arguments: object) -> None:
         # Nothing happens while the only broker is away.
         seconds = rng.choice(_DURATIONS[:3] if self.site.is_standalone else _DURATIONS)
+        self.end_after(seconds, end, *arguments)
+
+    def end_after(self, seconds: float, end: Callable[..., None], *arguments: object) -> None:
+        """Call ``end`` after that time, or when all faults are healed."""
         self._ends.append(partial(end, *arguments))
         self.site.operator.call_later(seconds, self._end, self._ends[-1])
 
@@ -57,8 +62,12 @@ class Faults:
         node.start_unless_up()
 
     def halt(self, node: Node) -> None:
+        may_hide_failure = node.process in self._failed_syncs
         if node.is_up:
             node.kill(power=False)
+        if may_hide_failure:  # so the manual demands a remount
+            node.drop_writes(remount=True)
+            self.model.fail(node, Loss.UNSYNCED)
         if self.site.is_standalone:  # its store ends with its process
             for session in [*self.site.zookeeper.sessions]:
                 self.site.zookeeper.expire(session)
@@ -91,14 +100,14 @@ class Faults:
         """Cut the power of a broker's machine."""
         if self.site.shape != THREE_HOSTS:
             return self.black_out(node, rng)
-        self._lose_power(node, rng.choice([*FATES]))
+        self.lose_power(node, rng.choice([*FATES]))
         self._end_later(rng, self.start, node)
         return True
 
     def black_out(self, _: Node, rng: Random) -> bool:
         fate = rng.choice([*FATES])
         for node in self.site.nodes.values():
-            self._lose_power(node, fate)
+            self.lose_power(node, fate)
             self.site.operator.call_later(rng.uniform(0.01, 0.5), self.start, node)
         return True
 
@@ -158,7 +167,7 @@ class Faults:
             self.start(each)
         return True
 
-    def _lose_power(self, node: Node, fate: str) -> None:
+    def lose_power(self, node: Node, fate: str) -> None:
         self.halt(node)
         self.site.decide_fates(node, fate)
         node.drop_writes(remount=True)
@@ -181,6 +190,28 @@ class Faults:
         error = OSError(errno.EIO, os.strerror(errno.EIO))
         node.process.loop.call_soon(directories.failed, rng.choice([*directories]), error)
         self.model.fail(node, Loss.UNSYNCED)
+        return True
+
+    def fail_syncs(self, node: Node, rng: Random) -> bool:
+        """Fail a disk's write-backs for a while. Linux keeps their pages readable, and clean."""
+        if not node.is_up:
+            return False
+        disk = node.fs
+        evicts = rng.random() < 0.5
+
+        def note_failure() -> None:
+            self.site.counts["event failed write-back"] += 1
+            if node.is_up:
+                self._failed_syncs.add(node.process)
+            self.model.fail(node, Loss.UNSYNCED)
+
+        def repair() -> None:
+            disk.write_back_error = 0
+
+        disk.on_failed_write_back = note_failure
+        disk.write_back_error = errno.EIO
+        node.after_failure = lambda _: evicts and disk.evict()
+        self.end_after(rng.choice((0.05, 0.5, 2.0, 5.0)), repair)
         return True
 
     def replace_disk(self, node: Node, rng: Random) -> bool:
@@ -225,6 +256,12 @@ class Faults:
         self.site.network.cut(node.broker_id, other)
         self._end_later(rng, self.site.network.heal, node.broker_id, other)
         return True
+
+    def silence_followers(self, node: Node, seconds: float) -> None:
+        """Keep the other brokers from fetching a broker's records for a while."""
+        for other in self.site.nodes.keys() - {node.broker_id}:
+            self.site.network.block(other, node.broker_id)
+            self.end_after(seconds, self.site.network.admit, other, node.broker_id)
 
     def strand(self, node: Node, rng: Random) -> bool:
         """Keep the other brokers from fetching a broker's next records, and then kill it."""

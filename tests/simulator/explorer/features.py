@@ -42,6 +42,10 @@ SITE_FEATURES = {
         "transaction.state.log.segment.bytes": "1024",
     },
     "slow": {},  # latency spikes of disks and ZooKeeper
+    "busy": {},  # clients are in the middle of their work when a disturbance begins
+    "small-fetches": {},  # which end inside transactions, and inside batches
+    # A write then times out and is retried before a silent follower leaves the ISR.
+    "long-lag": {"replica.lag.time.max.ms": "7000"},
     "transactions-v2": {},
     "few-keys": {},  # compaction leaves almost nothing
 }

@@ -21,12 +21,19 @@ from tests.simulator.explorer.model import OFFSETS, BrokenPromise, Ledger, Model
 from tests.simulator.explorer.observer import Observer
 from tests.simulator.explorer.procedures import CHANGED_CONFIGS, CHANGED_VALUES, Operator
 from tests.simulator.explorer.process import ANY_REPLICA, Client, Process, fetch_request
-from tests.simulator.explorer.producers import CLEARTEXT, PIPELINE_GROUP, Producer, Transactor
+from tests.simulator.explorer.producers import (
+    CLEARTEXT,
+    PIPELINE_GROUP,
+    OtherTransactor,
+    Producer,
+    Transactor,
+)
 from tests.simulator.explorer.rules import Content
 
 PATIENCE = 90.0  # virtual seconds for each stage of a recovery
 _ATTEMPTS = 20
 _QUEUE_SECONDS = 3.0
+_KNOWN_DELIVERIES_MAX = 5  # with those whose response was lost, the delivery limit may be reached
 
 
 def _epoch_starts(log: Log, start: int) -> tuple:
@@ -51,8 +58,9 @@ class Judge:
         if self.model.has_abandoned_request:  # it may still be in the controller's queue
             self.site.sleep(_QUEUE_SECONDS)
             self._until("no recovery", self._unfinished_work)
-        if self.model.transactions:
-            self._do(Transactor, Transactor.initialize)
+        for kind in (Transactor, OtherTransactor):
+            if self._processes[kind].transactions:
+                self._do(kind, kind.initialize)
         ledgers = self.model.ledgers.values()
         for ledger in ledgers:
             self._write_to(ledger)
@@ -68,6 +76,27 @@ class Judge:
             self._check_groups(ledger)
         self.model.note_recovery()
         self._observer.announced.clear()
+
+    def count_excuses(self) -> None:
+        """Count the checks that failures have switched off in this run."""
+        counts = self.site.counts
+        for each in self.model.transactions:
+            counts["transactions"] += 1
+            counts["transactions exposed"] += each.is_exposed
+            counts["transactions whose checks are void"] += not each.is_whole
+        for ledger in self.model.ledgers.values():
+            start = max(
+                ledger.group_may_skip_below,
+                ledger.share_group_may_skip_below if ledger.has_share_group else 0,
+            )
+            offsets = [each.offset for each in ledger.writes.values() if each.is_promised]
+            counts["records promised at the end"] += len(offsets)
+            counts["records that a group may skip"] += sum(each < start for each in offsets)
+            counts["topics"] += 1
+            counts["topics of which a group may skip some records"] += start > 0
+            counts["topics of which a group may skip all records"] += start > max(
+                offsets, default=inf
+            )
 
     # -- recovery -------------------------------------------------------------------------------
 
@@ -181,7 +210,7 @@ class Judge:
         while offset < log.high_watermark:
             if offset >= log.last_stable_offset:
                 hangs_from = min(hangs_from, offset)
-            request = fetch_request(topic, offset, ANY_REPLICA, int(hangs_from == inf))
+            request = fetch_request(self.site, topic, offset, ANY_REPLICA, int(hangs_from == inf))
             data = (await self._client.call_once(number, request, 11)).responses[0].partitions[0]
             if not data.records:
                 raise BrokerUnavailable(f"no records at offset {offset}")
@@ -255,16 +284,16 @@ class Judge:
             rules.check_transactional_position(ledger, found, self.world.now)
         if self.site.counts["step consume"]:
             self._until("consumer skipped", partial(self._unconsumed, ledger))
-        if ledger.has_share_group and not ledger.share_group_may_skip:
+        if ledger.has_share_group:
             self._until("share group skipped", partial(self._undelivered, ledger))
 
-    def _due(self, ledger: Ledger) -> list:
-        """Return the records that the leader still has, and that no reader may have skipped."""
+    def _due(self, ledger: Ledger, start: int) -> list:
+        """Return the leader's records from offset ``start`` that no reader may have skipped."""
         content = self._read(ledger, self.site.node("leader", ledger.name).broker_id)
         return [
             write
             for write, offset in content.offsets.items()
-            if offset < content.hangs_from
+            if start <= offset < content.hangs_from
             and not write.may_be_lost
             and (write.transaction is None or write.transaction.is_whole)
             and not rules.may_be_deleted(ledger, write, offset, content, self.world.now)
@@ -272,14 +301,14 @@ class Judge:
 
     def _unconsumed(self, ledger: Ledger) -> Iterator[str]:
         self._do(Consumer, Consumer.consume, ledger)
-        if not ledger.group_may_skip:
-            for write in self._due(ledger):
-                is_skipped = write.serial not in ledger.consumed
-                if is_skipped and not ledger.may_have_been_hidden(write, self.world.now):
-                    yield f"{write} of {ledger.name}"
+        for write in self._due(ledger, ledger.group_may_skip_below):
+            is_skipped = write.serial not in ledger.consumed
+            if is_skipped and not ledger.may_have_been_hidden(write, self.world.now):
+                yield f"{write} of {ledger.name}"
 
     def _undelivered(self, ledger: Ledger) -> Iterator[str]:
         self._do(Worker, Worker.work, ledger)
-        for write in self._due(ledger):
-            if write.value is not None and write.value not in ledger.delivered:
+        for write in self._due(ledger, ledger.share_group_may_skip_below):
+            is_finished = write.value is None or write.value in ledger.processed
+            if not is_finished and ledger.deliveries[write.value] < _KNOWN_DELIVERIES_MAX:
                 yield f"{write} of {ledger.name}"

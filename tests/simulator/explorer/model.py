@@ -4,12 +4,14 @@ The model avoids no failure. ``Model.expose`` is the table in ``docs/reference/g
 """
 
 import itertools
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from math import inf
 
 from kavka.protocol.topics import GROUP_METADATA_TOPIC as OFFSETS
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC as SHARE_STATE
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC as TRANSACTIONS
+from kavka.protocol.topics import TopicPartition
 from tests.simulator.explorer.exposure import NEVER, Exposure, Loss, Replicas
 from tests.simulator.explorer.features import BRIEF_TOMBSTONE_RETENTION, DAY, HOUR, topic_configs
 from tests.simulator.explorer.schedule import Topic
@@ -33,11 +35,16 @@ class Transaction:
     is_synced: bool = True
     committed: bool | None = False  # None while a commit has no known result
     finished_at: float = inf  # by then, all its markers were written
-    loss: Loss = Loss.NONE
+    loss: Loss = Loss.NONE  # the worst exposure of its topics
+    has_lost_writes: bool = False  # a new leader lacked a batch that may have been part of it
+
+    @property
+    def is_exposed(self) -> bool:
+        return self.loss > (Loss.UNSYNCED if self.is_synced else Loss.NONE)
 
     @property
     def is_whole(self) -> bool:
-        return self.loss <= (Loss.UNSYNCED if self.is_synced else Loss.NONE)
+        return not (self.is_exposed and self.has_lost_writes)
 
 
 @dataclass(eq=False)
@@ -51,6 +58,7 @@ class Write:
     transaction: Transaction | None
     may_be_lost: bool = False
     offset: int | None = None  # once it was acknowledged or read
+    is_implied: bool = False  # a later batch of its producer was acknowledged, but it was not
     stored_at: float = inf
     retried_until: float = inf  # its acknowledgement, or the first inspection that found it
     missed_at: float = inf  # when an inspection first found it absent
@@ -84,6 +92,11 @@ class Position:
         self._synced_at = inf
         self._loss = Loss.NONE  # since the latest commit began
         self._may_be_lowered = False  # likewise
+
+    @property
+    def highest(self) -> int:
+        """The highest offset that was ever sent."""
+        return max(self._all | self.unconfirmed)
 
     def begin(self, offset: int, now: float) -> None:
         self.expire(now)
@@ -150,23 +163,30 @@ class Ledger:
         self.exposures = 0  # those that may have taken records
         self.exposed_at = NEVER
         self.may_have_lost_flushed_records = False
+        self.has_namesake = False  # a deleted one, whose leader may not know of that
+        self.highest_end = 0  # of any leader's log
         # the consumer group
         self.position = Position()
         self.last_commit_at = 0.0
         self.consumed: set[int] = set()
-        self.may_have_stale_offset = False
+        self.highest_stale_offset = NO_OFFSET  # commits up to it may stand for lost records
         self.may_have_lowered_offsets = False
-        self.group_may_skip = False
+        self.group_may_skip_below = 0  # the highest stale offset from which it has resumed
         # the offsets of transactions, each with the time of its request
         self.transactional_offsets: list[tuple[Transaction, int, float]] = []
         self.unconfirmed_transactional_offsets: set[int] = set()
         self.late_transactional_offsets: set[int] = set()  # sent for a deleted namesake
         # the share group
         self.has_share_group = False
-        self.delivered: set[bytes] = set()
-        self.accepted: set[bytes] = set()
+        self.deliveries: Counter[bytes] = Counter()
+        self.processed: set[bytes] = set()  # a member has tried to accept or reject them
+        self.completed: set[bytes] = set()  # and the broker has confirmed that
         self.share_exposures = 0
-        self.share_group_may_skip = False
+        self.share_group_may_skip_below = 0
+
+    def may_be_stale(self, committed: int) -> bool:
+        """Return whether a group's offset may have been committed for records that are gone."""
+        return committed <= self.highest_stale_offset
 
     def may_have_been_hidden(self, write: Write, now: float) -> bool:
         """Return whether a consumer may have read a log that had a lost record in its place."""
@@ -188,7 +208,7 @@ class Ledger:
         """Return whether a stale commit, as for a deleted namesake, may exceed the log's end."""
         end = max((each.offset + 1 for each in self.writes.values() if each.is_promised), default=0)
         highest = max(self.position.current | self.position.unconfirmed)
-        return self.may_have_stale_offset and highest > end
+        return min(highest, self.highest_stale_offset) > end
 
 
 class Model:
@@ -202,6 +222,8 @@ class Model:
         self.producer_epochs: set[tuple[int, int]] = set()  # of initializations, with the id
         self.may_have_strays = False  # after a fault of a disk, or a loss of records
         self.has_abandoned_request = False  # since the last inspection
+        # By topic, when its leader may last have lost the state of producers.
+        self.forgot_producers_at: dict[str, float] = defaultdict(lambda: NEVER)
         self.serials = itertools.count()
         self.replicas = {
             name: Replicas(site, name) for name in (OFFSETS, TRANSACTIONS, SHARE_STATE)
@@ -216,11 +238,13 @@ class Model:
             for each in ledger.writes.values():
                 each.may_be_lost = True
             ledger.position.unconfirmed = set(old.position.unconfirmed)
-            ledger.may_have_stale_offset = bool(old.position.unconfirmed)
+            ledger.highest_stale_offset = ledger.position.highest
+            ledger.has_namesake = True
             ledger.unconfirmed_configs = old.unconfirmed_configs
             ledger.unconfirmed_transactional_offsets = old.unconfirmed_transactional_offsets
             ledger.late_transactional_offsets = set(old.unconfirmed_transactional_offsets)
         self.ledgers[topic.name] = ledger
+        self.forgot_producers_at[topic.name] = ledger.since
         replicas = self.replicas.setdefault(topic.name, Replicas(self.site, topic.name))
         replicas.may_elect_unclean = "unclean-elections" in topic.features
         replicas.survives_one_failure &= topic.replicas == 3
@@ -244,15 +268,34 @@ class Model:
         for replicas in self.replicas.values():
             replicas.has_unclean_request = False
 
+    def note_lost_batch(self, topic: str, written_at: float) -> None:
+        """Note that a leader lacks a batch of some transaction, acknowledged or not."""
+        for each in self.transactions:
+            each.has_lost_writes |= topic in each.topics and each.finished_at >= written_at
+
     def update(self) -> None:
         for topic, replicas in self.replicas.items():
             for exposure in replicas.exposures():
                 self.expose(topic, exposure)
+            while replicas.rejoined:
+                self._check_rejoined(topic, self.site.nodes[replicas.rejoined.pop()])
+
+    def _check_rejoined(self, topic: str, node: Node) -> None:
+        """Check that a follower has its records back, without waiting for its election."""
+        ledger = self.ledgers.get(topic)
+        log = node.log(TopicPartition(topic, 0))
+        if ledger is None or not ledger.is_open or log is None:
+            return
+        for write in ledger.writes.values():
+            if write.is_promised and write.offset >= log.log_end_offset:
+                raise BrokenPromise(f"incomplete ISR member: {node.broker_id} lacks {write}")
 
     def expose(self, topic: str, exposure: Exposure) -> None:
         """Give up the promises that the guarantees do not make for this failure."""
         loss, safe_until = exposure
         self.may_have_strays = True
+        if topic not in self.ledgers:
+            self.forgot_producers_at[topic] = self.site.world.now
         if topic == TRANSACTIONS and loss is Loss.ANYTHING:
             self.producer_epochs = set()
         for each in self.transactions:
@@ -272,17 +315,18 @@ class Model:
             if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
                 ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
-                ledger.accepted.clear()
+                ledger.completed.clear()
                 ledger.share_exposures += 1
-                ledger.share_group_may_skip |= loss is Loss.ANYTHING
+            if loses_records and loss is Loss.ANYTHING:  # its state may cover the lost offsets
+                ledger.share_group_may_skip_below = ledger.highest_end
 
     def _expose_records(self, ledger: Ledger, exposure: Exposure) -> None:
         ledger.exposures += 1
-        ledger.exposed_at = self.site.world.now
+        ledger.exposed_at = self.forgot_producers_at[ledger.name] = self.site.world.now
         ledger.may_have_lost_flushed_records |= exposure.loss is Loss.ANYTHING
         for each in ledger.writes.values():
             each.may_be_lost |= each.stored_at > exposure.safe_until
         ledger.may_have_lowered_offsets = self.site.is_standalone
         lowers_offsets = self.site.is_standalone and exposure.loss is Loss.UNSYNCED
         if not lowers_offsets or ledger.position.unconfirmed:
-            ledger.may_have_stale_offset = True
+            ledger.highest_stale_offset = ledger.position.highest

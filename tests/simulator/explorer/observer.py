@@ -5,18 +5,25 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from unittest import mock
 
+from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.broker.health.lost_records import LostRecords
+from kavka.broker.produce.fast_path import ProduceFastPath
 from kavka.protocol.records.batch import iter_batches, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.repairer import Repairer
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.storage.compaction.cleaning_pass import CleaningPass
+from kavka.storage.log.append import AppendInfo
+from kavka.storage.log.flush import FlushJob
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance import truncated
-from tests.simulator.explorer.site import Site
+from tests.simulator.explorer.appends import Appends
+from tests.simulator.explorer.model import Model
 from tests.simulator.node import Node
 
 EVENTS = {
+    "append on the Produce fast path": (ProduceFastPath, "_append"),
     "roll": (Log, "roll"),
     "compaction": (CleaningPass, "_commit"),
     "truncation": (truncated, "truncate_diverged"),
@@ -35,11 +42,23 @@ def _tap(owner: object, name: str, before: Callable[..., None]):
     return mock.patch.object(owner, name, tapped)
 
 
+def _tap_result(owner: object, name: str, after: Callable[..., None]):
+    original = getattr(owner, name)
+
+    def tapped(*arguments, **options):
+        result = original(*arguments, **options)
+        after(result, *arguments)
+        return result
+
+    return mock.patch.object(owner, name, tapped)
+
+
 class Observer:
     """Counts events, and checks the promises that clients would only rarely see broken."""
 
-    def __init__(self, site: Site) -> None:
-        self._site = site
+    def __init__(self, model: Model) -> None:
+        self._site = model.site
+        self._appends = Appends(model)
         self._histories: dict[tuple[TopicPartition, int], tuple] = {}  # by leader epoch
         self.damaged: set[tuple[Node, str]] = set()
         self.announced: set[str] = set()  # topics in alarms of lost records, since the inspection
@@ -54,6 +73,11 @@ class Observer:
             stack.enter_context(_tap(LostRecords, "_report", self._note_alarm))
             stack.enter_context(_tap(Partition, "become_leader", self._check_epoch))
             stack.enter_context(_tap(Log, "append_as_follower", self._note_gaps))
+            stack.enter_context(_tap(Partition, "become_leader", self._note_leader))
+            stack.enter_context(_tap(DelayedFetch, "park", self._count_waiting_fetch))
+            stack.enter_context(_tap(Log, "finish_flush", self._count_overlapped_flush))
+            stack.enter_context(_tap_result(ReplicaManager, "append", self._note_batches))
+            stack.enter_context(_tap_result(ReplicaManager, "append_one", self._note_batch))
             yield
 
     def note_rollback(self, topics: Iterable[str]) -> None:
@@ -67,6 +91,27 @@ class Observer:
         history = (partition.topic_id, partition.node_id, losses)
         if self._histories.setdefault((partition.topic_partition, epoch), history) != history:
             self._site.world.violation(f"reused epoch: {epoch} of {partition.topic_partition}")
+
+    def _note_leader(self, partition: Partition, _: int) -> None:
+        self._appends.compare(partition)
+
+    def _note_batches(self, info: tuple, _: object, partition: Partition, batches, *__) -> None:
+        if AppendInfo(*info).duplicate:
+            self._count("retry of a stored batch")
+        else:
+            self._appends.note(partition, [header for header, _ in batches])
+
+    def _note_batch(self, info: tuple, _: object, partition: Partition, header, *__) -> None:
+        if not AppendInfo(*info).duplicate:
+            self._appends.note(partition, [header])
+
+    def _count_waiting_fetch(self, fetch: DelayedFetch) -> None:
+        if fetch._body.replica_id < 0:
+            self._count("waiting fetch of a consumer")
+
+    def _count_overlapped_flush(self, log: Log, job: FlushJob) -> None:
+        if job.offset < log.log_end_offset:
+            self._count("append during a flush")
 
     def _note_gaps(self, log: Log, records: bytes, *_: object) -> None:
         end = log.log_end_offset

@@ -107,7 +107,8 @@ class Operator(Process):
 
     async def abandon_move(self, ledger: Ledger, rng: Random) -> bool:
         """Request a move, and disconnect without waiting for the response."""
-        with suppress(BrokerUnavailable), closing(await self.client.connect(None)) as link:
+        connecting = self.site.network.connect(self.client.any_broker(), 3.0)
+        with suppress(BrokerUnavailable), closing(await connecting) as link:
             self.model.has_abandoned_request = True
             link.exchange(self._move_request(ledger, rng), 0, lambda _: None, lambda _: None)
             await asyncio.sleep(rng.uniform(0.001, 0.01))

@@ -1,30 +1,115 @@
-"""An idempotent and a transactional producer, which enter what they send into the model."""
+"""Idempotent and transactional producers, which enter what they send into the model."""
 
-from collections import Counter
 from random import Random
 
+from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.messages import k00_produce as k00
 from kavka.protocol.messages import k22_init_producer_id as k22
+from kavka.protocol.records.batch import build_batch
+from kavka.protocol.topics import TopicPartition
+from kavka.wire_client import BrokerClient
 from tests.simulator.blackouts.client import TransactionalProducer
-from tests.simulator.explorer.model import OFFSETS, BrokenPromise, Ledger, Transaction, Write
-from tests.simulator.explorer.process import Client, Process
-from tests.simulator.explorer.site import Site
+from tests.simulator.clients import DATA_LOSS_ERRORS, Sender
+from tests.simulator.explorer import rules
+from tests.simulator.explorer.exposure import NEVER
+from tests.simulator.explorer.model import (
+    OFFSETS,
+    TRANSACTIONS,
+    BrokenPromise,
+    Ledger,
+    Model,
+    Transaction,
+    Write,
+)
+from tests.simulator.explorer.process import RETRIABLE, Client, Process, records_of
 
 PIPELINE_GROUP = "pipeline"
 CLEARTEXT = b"cleartext"
+_UNKNOWN_OFFSET = -1
+_IN_FLIGHT_MAX = 5
+_TRANSACTION_TIMEOUT = 600
+_FENCING_ERRORS = (
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.INVALID_TXN_STATE,
+    ErrorCode.TRANSACTION_ABORTABLE,
+)
 
 
-class _IdempotentSession(Client):
-    def __init__(self, site: Site, producer_id: int) -> None:
-        super().__init__(site)
-        self._id = producer_id
-        self._sequences: Counter[str] = Counter()
+def _acknowledge(
+    model: Model, ledger: Ledger, writes: list[Write], first: int, session: "Client | _Pipeline"
+) -> None:
+    """Promise the records of a batch that the session's latest attempt has stored at ``first``."""
+    now = model.site.world.now
+    model.site.world.note(f"{ledger.name}@{first} has {[each.serial for each in writes]}")
+    may_be_replaced = ledger.may_have_lost_flushed_records or ledger.has_namesake
+    if may_be_replaced and not session.is_from_leader:  # by an unclean election, or a new topic
+        model.forgot_producers_at[ledger.name] = now
+        for each in writes:
+            each.may_be_lost = True
+        return
+    for offset, each in enumerate(writes, first):
+        if first == _UNKNOWN_OFFSET:
+            each.is_implied = True
+            continue
+        if ledger.is_open:
+            rules.check_same_offset(ledger, each, offset, now)
+            # A failure before the successful attempt excuses nothing.
+            each.may_be_lost = ledger.exposed_at >= session.attempted_at
+        each.offset = offset
+        each.stored_at = each.retried_until = now
+    model.site.counts["records acknowledged"] += len(writes)
 
-    async def send(self, topic: str, writes: list[Write]) -> int:
-        sequence = self._sequences[topic]
-        self._sequences[topic] += len(writes)
-        return await self.produce(
-            topic, writes, producer_id=self._id, producer_epoch=0, base_sequence=sequence
+
+class _Pipeline(Sender):
+    """An idempotent producer's batches for one topic, of which several can be in flight."""
+
+    attempted_at = 0.0
+    confirmed_at = NEVER  # when the latest successful attempt began
+    _ledger: Ledger
+    _broker: int
+
+    def __init__(self, model: Model, topic: str, producer_id: int) -> None:
+        site = model.site
+        super().__init__(
+            producer_id, TopicPartition(topic, 0), self, site.world, site.network, site.nodes
         )
+        self._model = model
+
+    @property
+    def is_from_leader(self) -> bool:
+        return self._model.site.has_led(self.tp.topic, self._broker, self.attempted_at)
+
+    async def send(self, ledger: Ledger, writes: list[Write]) -> None:
+        self._ledger = ledger
+        await self._send(writes)
+        self.sent += len(writes)
+
+    async def link(self, broker_id: int, purpose: str = "") -> BrokerClient:
+        self.attempted_at, self._broker = self.world.now, broker_id
+        return await super().link(broker_id, purpose)
+
+    def acknowledge(self, _: TopicPartition, writes: list[Write], first: int) -> None:
+        _acknowledge(self._model, self._ledger, writes, first, self)
+        self.confirmed_at = self.attempted_at
+        self._model.site.on_step()
+
+    def _check_errors(self, codes: list[ErrorCode], leader: int) -> None:
+        if not self.is_from_leader:
+            return
+        if all(code in DATA_LOSS_ERRORS for code in codes):
+            raise KafkaError(codes[0], f"{codes[0].name} for {self.tp}")
+        for code in codes:
+            if code not in (ErrorCode.NONE, *RETRIABLE, *DATA_LOSS_ERRORS):
+                raise KafkaError(code, f"{code.name} for {self.tp}")
+
+    def _request(self, values: list[Write], sequence: int) -> k00.ProduceRequest:
+        identity = {"producer_id": self.number, "producer_epoch": 0, "base_sequence": sequence}
+        batch = build_batch(records_of(values), base_offset=0, **identity)
+        data = k00.PartitionProduceData(records=batch)
+        topics = [k00.TopicProduceData(name=self.tp.topic, partition_data=[data])]
+        return k00.ProduceRequest(acks=-1, timeout_ms=1500, topic_data=topics)
 
 
 class _TransactionalSession(Client, TransactionalProducer):
@@ -32,25 +117,6 @@ class _TransactionalSession(Client, TransactionalProducer):
 
 
 class _Writer(Process):
-    async def write(
-        self,
-        ledger: Ledger,
-        rng: Random,
-        session: _IdempotentSession | _TransactionalSession,
-        transaction: Transaction | None = None,
-    ) -> int:
-        """Send one batch until it is acknowledged, and return the offset after it."""
-        writes = [self._draw(ledger, rng, transaction) for _ in range(rng.choice((1, 1, 2, 3)))]
-        first = await session.send(ledger.name, writes)
-        self.world.note(f"{ledger.name}@{first} has {[each.serial for each in writes]}")
-        for offset, each in enumerate(writes, first):
-            each.offset = offset
-            each.stored_at = each.retried_until = self.world.now
-            if ledger.is_open:  # a failure before the successful attempt excuses nothing
-                each.may_be_lost = ledger.exposed_at >= session.attempted_at
-        self.site.counts["records acknowledged"] += len(writes)
-        return first + len(writes)
-
     def _draw(self, ledger: Ledger, rng: Random, transaction: Transaction | None) -> Write:
         serial = next(self.model.serials)
         keys = 2 if "few-keys" in self.site.features else rng.choice((2, 6, 30))
@@ -66,15 +132,30 @@ class Producer(_Writer):
     """An idempotent producer."""
 
     def forget(self) -> None:
-        self._session: _IdempotentSession | None = None
+        self._id: int | None = None
+        self._pipelines: dict[str, _Pipeline] = {}
+        self._latest: tuple[_Pipeline, Ledger] | None = None
+
+    def expects(self, code: ErrorCode) -> bool:
+        if self._latest is None or code not in DATA_LOSS_ERRORS:
+            return False
+        pipeline, ledger = self._latest
+        may_be_forgotten = self.model.forgot_producers_at[ledger.name] >= pipeline.confirmed_at
+        return may_be_forgotten or not ledger.is_open
 
     async def produce(self, ledger: Ledger, rng: Random) -> bool:
-        if self._session is None:
+        if self._id is None:
             await self._initialize()
-        for _ in range(rng.choice((1, 2, 6))):
+        if ledger.name not in self._pipelines:
+            self._pipelines[ledger.name] = _Pipeline(self.model, ledger.name, self._id)
+        pipeline = self._pipelines[ledger.name]
+        self._latest = pipeline, ledger
+        for _ in range(rng.choice((1, 2, 4))):
             if not ledger.is_open:
                 return False
-            await self.write(ledger, rng, self._session)
+            pipeline.pipelines = rng.random() < 0.5 and pipeline.sent > 0
+            count = rng.randint(1, _IN_FLIGHT_MAX) if pipeline.pipelines else rng.choice((1, 2, 3))
+            await pipeline.send(ledger, [self._draw(ledger, rng, None) for _ in range(count)])
         return True
 
     async def _initialize(self) -> None:
@@ -83,21 +164,67 @@ class Producer(_Writer):
         if response.producer_id in self.model.producer_ids:
             raise BrokenPromise(f"producer id issued twice: {response.producer_id}")
         self.model.producer_ids.add(response.producer_id)
-        self._session = _IdempotentSession(self.site, response.producer_id)
+        self._id = response.producer_id
+
+
+class OtherProducer(Producer):
+    """A second producer, which reaches a new leader while the first still waits for the old one."""
 
 
 class Transactor(_Writer):
     """A transactional producer, whose transactions can span steps and topics."""
 
+    transactional_id = "producer"
+    offset_share = 0.5  # of the batches, after which it sends an offset
+
+    def __init__(self, model: Model) -> None:
+        self.transactions: list[Transaction] = []
+        super().__init__(model)
+
     def forget(self) -> None:
         self._session: _TransactionalSession | None = None
         self._open: Transaction | None = None
+        self._written_at: dict[Ledger, float] = {}  # when the latest successful attempt began
+        self._sending: Ledger | None = None
+        self._began_at = self._idle_since = self.world.now  # of the session
+        self._note_coordinator()
+
+    def _note_coordinator(self) -> None:
+        self._noted_at = self.world.now
+        self._had_stale_coordinator = self.site.has_stale_leader(TRANSACTIONS)
+
+    def expects(self, code: ErrorCode) -> bool:
+        if code not in (*DATA_LOSS_ERRORS, *_FENCING_ERRORS):
+            return False
+        if self._may_have_lost_state(code):
+            return True
+        has_timed_out = self.world.now - self._idle_since >= _TRANSACTION_TIMEOUT
+        coordinator = self.site.node("transactions", TRANSACTIONS).broker_id
+        has_moved = not self.site.has_led(TRANSACTIONS, coordinator, self._noted_at)
+        # A broker passes on the errors of a stale coordinator that it asks to verify a write.
+        may_be_misjudged = has_moved or self._had_stale_coordinator
+        return code in _FENCING_ERRORS and (has_timed_out or may_be_misjudged)
+
+    def _may_have_lost_state(self, code: ErrorCode) -> bool:
+        """Return whether the coordinator or a leader may have lost this producer's state."""
+        forgot_at, ledger = self.model.forgot_producers_at, self._sending
+        if forgot_at[TRANSACTIONS] >= self._began_at:
+            return True
+        # Even after a restart, a partition can have an epoch that the coordinator has lost.
+        has_broken_transaction = not all(each.is_whole for each in self.transactions)
+        if has_broken_transaction and code is not ErrorCode.INVALID_PRODUCER_ID_MAPPING:
+            return True
+        if ledger is None or code not in DATA_LOSS_ERRORS:
+            return False
+        written_at = self._written_at.get(ledger, self._began_at)
+        return forgot_at[ledger.name] >= written_at or not ledger.is_open
 
     async def initialize(self) -> None:
         """Begin a new epoch, which ends any earlier transaction."""
         self.forget()
         version = 2 if "transactions-v2" in self.site.features else 1
         session = _TransactionalSession(self.site, version)
+        session.name = self.transactional_id
         issued = self.model.producer_epochs
         await session.initialize()
         identity = (session.identity["producer_id"], session.identity["producer_epoch"])
@@ -114,19 +241,34 @@ class Transactor(_Writer):
             return False
         if self._open is None:
             self._open = Transaction()
+            self.transactions.append(self._open)
             self.model.transactions.append(self._open)
         transaction = self._open
         transaction.topics.add(ledger.name)
         transaction.is_synced &= ledger.is_synced
-        end = await self.write(ledger, rng, self._session, transaction)
-        if rng.random() < 0.5 and ledger.is_open:
+        end = await self._write(ledger, rng, transaction)
+        if rng.random() < self.offset_share and ledger.is_open:
             await self._send_offset(ledger, transaction, end)
         return True
+
+    async def _write(self, ledger: Ledger, rng: Random, transaction: Transaction) -> int:
+        """Send one batch until it is acknowledged, and return the offset after it."""
+        writes = [self._draw(ledger, rng, transaction) for _ in range(rng.choice((1, 1, 2, 3)))]
+        self._sending = ledger
+        self._note_coordinator()
+        first = await self._session.send(ledger.name, writes)
+        self._sending = None
+        self._written_at[ledger] = self._session.attempted_at
+        _acknowledge(self.model, ledger, writes, first, self._session)
+        for earlier in self.transactions[:-1]:  # or the coordinator would not have begun this one
+            earlier.finished_at = min(earlier.finished_at, self.world.now)
+        return first + len(writes)
 
     async def _send_offset(self, ledger: Ledger, transaction: Transaction, offset: int) -> None:
         transaction.topics.add(OFFSETS)
         ledger.transactional_offsets.append((transaction, offset, self.world.now))
         ledger.unconfirmed_transactional_offsets.add(offset)
+        self._note_coordinator()
         await self._session.send_offset(ledger.name, offset)
         ledger.unconfirmed_transactional_offsets.discard(offset)
 
@@ -143,7 +285,17 @@ class Transactor(_Writer):
         transaction, self._open = self._open, None
         if commit:
             transaction.committed = None
+        ending_at = self.world.now
+        self._note_coordinator()
         await self._session.end(commit=commit)
+        self._idle_since = ending_at
         self.world.note(f"a transaction has ended, commit={commit}")
         transaction.committed = commit
         return True
+
+
+class OtherTransactor(Transactor):
+    """A producer whose transactions overlap those of the first."""
+
+    transactional_id = "other producer"
+    offset_share = 0.0  # the model orders offsets by the transactions of one producer

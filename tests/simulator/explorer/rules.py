@@ -44,9 +44,22 @@ def check_visible(ledger: Ledger, content: Content) -> None:
             write.transaction.committed = True
 
 
+def check_same_offset(ledger: Ledger, write: Write, offset: int, now: float) -> None:
+    """Check that a record is read or acknowledged at the offset that a client has seen before."""
+    if write.offset in (None, offset) or write.may_be_lost or write.may_be_duplicated(now):
+        return
+    is_deleted = write.offset < ledger.deleted_before or now - write.sent_at >= ledger.retention
+    if not is_deleted:  # or else a retry may have stored it again
+        raise BrokenPromise(f"moved record: {ledger.name} has {write} at {offset}")
+
+
 def check_complete(ledger: Ledger, content: Content, now: float) -> None:
     """Check that every promised record is at its offset, unless something was to delete it."""
     for write in ledger.writes.values():
+        is_due = write.is_implied and write.offset is None and not write.may_be_lost
+        is_missing = is_due and write not in content.offsets
+        if is_missing and not may_be_deleted(ledger, write, 0, content, now):
+            raise BrokenPromise(f"overtaken record: {ledger.name} lacks {write}")
         if not write.is_promised:
             continue
         if write in content.offsets:
@@ -114,7 +127,7 @@ def check_position(ledger: Ledger, found: int, now: float) -> None:
 
 def check_nothing_skipped(ledger: Ledger, committed: int) -> None:
     """Check that a group's offset covers no record that was sent after its latest commit."""
-    if ledger.may_have_stale_offset:
+    if ledger.may_be_stale(committed):
         return
     for write in ledger.writes.values():
         if write.is_promised and write.sent_at > ledger.last_commit_at and write.offset < committed:

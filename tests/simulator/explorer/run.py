@@ -13,20 +13,30 @@ from kavka.storage.log.segment import Segment
 from tests.simulator.blackouts.client import GROUP_RESOURCE
 from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.damage import batches_in, overwrite
+from tests.simulator.explorer.aims import Aims
 from tests.simulator.explorer.consumers import Consumer, Worker, share_group_of
 from tests.simulator.explorer.faults import Faults
 from tests.simulator.explorer.features import ONE_HOST, SHAPES, THREE_HOSTS
 from tests.simulator.explorer.judge import Judge
+from tests.simulator.explorer.late_isr import LateMessages
 from tests.simulator.explorer.model import Model
 from tests.simulator.explorer.observer import Observer
 from tests.simulator.explorer.procedures import Operator
 from tests.simulator.explorer.process import Process
-from tests.simulator.explorer.producers import Producer, Transactor
+from tests.simulator.explorer.producers import OtherProducer, OtherTransactor, Producer, Transactor
 from tests.simulator.explorer.schedule import Schedule, Step
 from tests.simulator.explorer.site import Site
 from tests.simulator.node import Node
 
-APPLICATIONS = (Producer, Transactor, Consumer, Worker)
+APPLICATIONS = (Producer, OtherProducer, Transactor, OtherTransactor, Consumer, Worker)
+_BUSY_ACTIONS = (
+    "produce",
+    "produce-other",
+    "commit-transaction",
+    "extend-other-transaction",
+    "consume",
+    "share-consume",
+)
 
 
 class Run:
@@ -37,10 +47,13 @@ class Run:
         self.site = Site(schedule, counts)
         self.model = Model(self.site)
         self.faults = Faults(self.model)
-        self.observer = Observer(self.site)
+        self.observer = Observer(self.model)
+        self.aims = Aims(self.faults, self._begin)
         self.processes = {kind: kind(self.model) for kind in (*APPLICATIONS, Operator)}
         self.judge = Judge(self.model, self.processes, self.observer)
+        self._actors = {ACTIONS[step.action].actor for step in schedule.steps}
         self._uses: Counter[int] = Counter()  # of each step's number
+        self._is_aimed = False  # the previous step has ended in a state that must not pass
 
     def play(self) -> None:
         self.site.run(self._prepare())
@@ -52,15 +65,15 @@ class Run:
         for step in self.schedule.steps:
             self._take(step)
         self.inspect()
+        self.judge.count_excuses()
 
     async def _prepare(self) -> None:
         operator = self.processes[Operator]
-        actors = {ACTIONS[step.action].actor for step in self.schedule.steps}
-        if actors & {Transactor, Consumer, Worker}:
+        if self._actors & {Transactor, OtherTransactor, Consumer, Worker, Aims}:
             await operator.client.find_coordinators()
         for topic in self.schedule.topics:
             await operator.create(topic, Random(topic.name))
-            if Worker in actors:
+            if Worker in self._actors:
                 earliest = {"share.auto.offset.reset": "earliest"}
                 group = share_group_of(topic.name)
                 await operator.client.configure(GROUP_RESOURCE, group, earliest)
@@ -68,27 +81,47 @@ class Run:
     def _take(self, step: Step) -> None:
         world = self.site.world
         action = ACTIONS[step.action]
-        node = self.site.node(step.broker, step.topic)
         rng = Random(f"{step.action} {step.number}")
         # A repeated seed would give two brokers the same random ids and file names.
         world.random.seed(step.number + (self._uses[step.number] << 32))
         self._uses[step.number] += 1
+        is_busy = "busy" in self.site.features and not self._is_aimed
+        if is_busy and action.actor in (Faults, Operator):
+            self._keep_clients_busy(step)
+        self._is_aimed = action.actor is Aims
+        node = self.site.node(step.broker, step.topic)
         world.note(f"STEP {step.action} topic={step.topic} broker={node.broker_id}")
         if process := self.processes.get(action.actor):
-            process.submit(partial(self._work, process, step, rng))
+            self._begin(step.action, step.topic, rng)
             world.run(world.now + step.wait, lambda: not process.jobs)
             return
         if action.actor is Faults:
             has_happened = action.method(self.faults, node, rng)
         else:
-            has_happened = action.method(self, step.topic, node, rng)
+            actor = self.aims if action.actor is Aims else self
+            has_happened = action.method(actor, step.topic, node, rng)
         self.site.counts[f"step {step.action}"] += has_happened
         self.site.sleep(step.wait)
 
-    async def _work(self, process: Process, step: Step, rng: Random) -> None:
-        ledger = self.model.ledgers[step.topic]
-        if ledger.is_open and await ACTIONS[step.action].method(process, ledger, rng):
-            self.site.counts[f"step {step.action}"] += 1
+    def _keep_clients_busy(self, step: Step) -> None:
+        """Give the schedule's idle clients work, and return while their requests are in flight."""
+        rng = Random(f"busy {step.number}")
+        for name in _BUSY_ACTIONS:
+            actor = ACTIONS[name].actor
+            is_idle = actor in self._actors and not self.processes[actor].jobs
+            if is_idle and rng.random() < 0.5:
+                self._begin(name, step.topic, Random(rng.random()))
+        self.site.sleep(rng.uniform(0.001, 0.03))
+
+    def _begin(self, name: str, topic: str, rng: Random) -> None:
+        """Let a client or the operator begin an action, after its earlier ones."""
+        process = self.processes[ACTIONS[name].actor]
+        process.submit(partial(self._work, process, name, topic, rng))
+
+    async def _work(self, process: Process, name: str, topic: str, rng: Random) -> None:
+        ledger = self.model.ledgers[topic]
+        if ledger.is_open and await ACTIONS[name].method(process, ledger, rng):
+            self.site.counts[f"step {name}"] += 1
 
     # -- steps that involve brokers and clients ---------------------------------------------------
 
@@ -115,6 +148,12 @@ class Run:
             self.restart_clients()
             self.observer.note_rollback(self.model.ledgers)
         return True
+
+    def return_behind_late_messages(self, topic: str, node: Node, rng: Random) -> bool:
+        if self.site.leader(topic) is None or len(self.site.state(topic).isr) < 2:
+            return False
+        write = partial(self._begin, "produce", topic, Random(rng.random()))
+        return LateMessages(self.faults, topic, rng).play(write)
 
     def flip_bit(self, topic: str, node: Node, rng: Random) -> bool:
         def flip(segment: Segment) -> None:
@@ -186,6 +225,10 @@ ACTIONS = {
     "extend-transaction": Action(Transactor, Transactor.extend, 3),
     "commit-transaction": Action(Transactor, Transactor.commit, 3),
     "abort-transaction": Action(Transactor, Transactor.abort, 2),
+    "produce-other": Action(OtherProducer, Producer.produce, 3),
+    "extend-other-transaction": Action(OtherTransactor, Transactor.extend, 3),
+    "commit-other-transaction": Action(OtherTransactor, Transactor.commit, 2),
+    "abort-other-transaction": Action(OtherTransactor, Transactor.abort, 2),
     "consume": Action(Consumer, Consumer.consume, 7),
     "rewind": Action(Consumer, Consumer.rewind, 2),
     "share-consume": Action(Worker, Worker.work, 3),
@@ -211,6 +254,8 @@ ACTIONS = {
     "strand": Action(Faults, Faults.strand, 3, (THREE_HOSTS,)),
     "fill-disk": Action(Faults, Faults.fill_disk),
     "fail-disk": Action(Faults, Faults.fail_disk),
+    "fail-syncs": Action(Faults, Faults.fail_syncs, 2),
+    "late-messages": Action(Run, Run.return_behind_late_messages, 2, (THREE_HOSTS,)),
     "replace-disk": Action(Faults, Faults.replace_disk, 2, _CLUSTERS),
     "flip-bit": Action(Run, Run.flip_bit, 1, _CLUSTERS),
     "remove-segment": Action(Run, Run.remove_segment, 1, _CLUSTERS),
@@ -220,6 +265,11 @@ ACTIONS = {
     "reset-connections": Action(Faults, Faults.reset_connections),
     "idle-hours": Action(Faults, Faults.idle_hours, 2),
     "idle-days": Action(Faults, Faults.idle_days, 3),
+    "at-open-transaction": Action(Aims, Aims.open_transaction, 2),
+    "at-ending-transaction": Action(Aims, Aims.ending_transaction, 2),
+    "at-unreplicated-tail": Action(Aims, Aims.unreplicated_tail, 3, (THREE_HOSTS,)),
+    "at-retried-write": Action(Aims, Aims.retried_write, 3, (THREE_HOSTS,)),
+    "at-fresh-election": Action(Aims, Aims.fresh_election, 2, _CLUSTERS),
     "heal": Action(Faults, Faults.heal, 0),
     "inspect": Action(Run, Run.inspect),
 }

@@ -11,6 +11,7 @@ from tests.simulator.blackouts import site
 from tests.simulator.cluster import Cluster
 from tests.simulator.explorer import features
 from tests.simulator.explorer.schedule import Schedule
+from tests.simulator.lagging_store import LaggingStore
 from tests.simulator.node import Node
 
 ROLES = ("leader", "follower", "controller", "groups", "transactions", "1", "2", "3")
@@ -33,6 +34,31 @@ class Site(site.Site):
         )
         self.directories = self.settings.get("log.dirs", "/data").split(",")
         super().__init__(1 if self.shape == features.STANDALONE else 3, 0, **self.settings)
+
+    def power_on(self, but: Node | None = None) -> None:
+        self.world.delays_completions = True
+        for node in self.nodes.values():
+            node.store_class = LaggingStore
+        super().power_on(but)
+
+    def write_back(self) -> None:
+        """Let all dirty pages reach the disks. Errors of earlier write-backs stay unreported."""
+        for node in self.nodes.values():
+            for directory in node.fs._directories(node.fs.root):
+                directory.sync()
+            for file in node.fs._files(node.fs.root):
+                file.sync()
+
+    def has_led(self, topic: str, number: int, since: float) -> bool:
+        return self.zookeeper.has_led(TopicPartition(topic, 0), number, since)
+
+    def has_stale_leader(self, topic: str) -> bool:
+        """Return whether a broker leads a topic, and has not learned of its successor."""
+        return any(
+            partition.is_leader and not self.has_led(topic, number, self.world.now)
+            for number, node in self.nodes.items()
+            if (partition := node.partition(TopicPartition(topic, 0)))
+        )
 
     def state(self, topic: str) -> StateNode | None:
         return self.zookeeper.state(TopicPartition(topic, 0))
