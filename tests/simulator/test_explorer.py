@@ -7,7 +7,9 @@ from pathlib import Path
 import pytest
 
 from kavka.broker.health.lost_records import LostRecords
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.partitions.partition import Partition
 from tests.simulator.damage import segment_files
 from tests.simulator.explorer import features
 from tests.simulator.explorer.exposure import Exposure, Loss
@@ -15,7 +17,7 @@ from tests.simulator.explorer.faults import Faults
 from tests.simulator.explorer.features import DAY
 from tests.simulator.explorer.judge import Judge
 from tests.simulator.explorer.losses import LOSSES
-from tests.simulator.explorer.model import Position
+from tests.simulator.explorer.model import BrokenPromise, Position
 from tests.simulator.explorer.mutants import put_back
 from tests.simulator.explorer.run import ACTIONS, Run, run
 from tests.simulator.explorer.schedule import Schedule
@@ -99,6 +101,76 @@ def test_an_earlier_alarm_does_not_excuse_a_silent_loss(monkeypatch):
     monkeypatch.setattr(Judge, "inspect", inspect_and_silence)
     schedule = standalone("", "produce cut-power inspect produce cut-power")
     assert run(schedule).promise == "loss without an alarm"
+
+
+def test_requests_and_jobs_overlap():
+    steps = "\n".join(f"{each} a 1 {n} 0.01" for n in range(8) for each in ("produce", "consume"))
+    result = run(Schedule.parse(f"site standalone\ntopic a 1 synced\n{steps}\nheal a 1 0 1"))
+    assert result.problem is None
+    assert result.counts["event append on the Produce fast path"]
+    assert result.counts["event waiting fetch of a consumer"]
+    assert result.counts["event append during a flush"]
+
+
+@pytest.mark.parametrize("aim", [name for name in ACTIONS if name.startswith("at-")])
+def test_a_step_reaches_the_state_that_it_aims_at(aim):
+    text = f"site three-hosts long-lag\ntopic a 3\n{aim} a leader 1 0\nkill a leader 0 1"
+    result = run(Schedule.parse(text))
+    assert result.problem is None
+    assert result.counts[f"step {aim}"]
+
+
+def test_a_failed_sync_takes_no_record_of_a_synced_topic():
+    text = "site standalone busy\ntopic a 1 synced\nproduce a 1 0 1\n" + "".join(
+        f"fail-syncs a 1 {n} 0\nproduce a 1 {n} 9\ncut-power a 1 {n} 2\n" for n in range(3)
+    )
+    result = run(Schedule.parse(text))
+    assert result.problem is None
+    assert result.counts["event failed write-back"]
+
+
+@pytest.mark.parametrize(
+    ("action", "code"),
+    [
+        ("produce", ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ("commit-transaction", ErrorCode.INVALID_PRODUCER_EPOCH),
+    ],
+)
+def test_a_fatal_error_needs_a_cause(action, code, monkeypatch):
+    append = Partition.append_as_leader
+
+    def reject(partition, *arguments):
+        if partition.topic == "a":
+            raise KafkaError(code, "for no reason")
+        return append(partition, *arguments)
+
+    monkeypatch.setattr(Partition, "append_as_leader", reject)
+    assert run(standalone("", action)).promise == "unexpected error"
+
+
+@pytest.mark.parametrize(("fault", "void"), [("fail-disk", 0), ("cut-power", 1)])
+def test_an_exposure_voids_a_transaction_only_if_something_is_lost(fault, void):
+    result = run(standalone("", f"commit-transaction {fault}"))
+    assert result.problem is None
+    assert result.counts["transactions exposed"] == 1
+    assert result.counts["transactions whose checks are void"] == void
+
+
+@pytest.mark.parametrize(
+    ("action", "seen", "promise"),
+    [("consume", "consumed", "consumer skipped"), ("share-consume", "processed", "share group")],
+)
+def test_a_loss_excuses_no_skip_of_later_offsets(action, seen, promise):
+    started = Run(standalone("", f"produce {action}"), Counter())
+    with started.observer.watching():
+        started.play()
+        started.model.expose("a", Exposure(Loss.ANYTHING))
+        started.restart_clients()
+        started.inspect()
+        ledger = started.model.ledgers["a"]
+        getattr(ledger, seen).clear()  # as if the group had skipped everything
+        with pytest.raises(BrokenPromise, match=promise):
+            started.inspect()
 
 
 def test_only_offsets_from_before_a_loss_may_be_lowered():

@@ -31,12 +31,14 @@ class Aims:
         return self._until_log(topic, lambda log: log.last_stable_offset < log.high_watermark)
 
     def ending_transaction(self, topic: str, node: Node, rng: Random) -> bool:
-        """Stop between a commit's request and, usually, its last marker."""
+        """Stop within milliseconds of a commit's request, usually before its last marker."""
+
+        def commits() -> int:
+            return sum(each.committed is not False for each in self._model.transactions)
+
+        before = commits()
         self._begin("commit-transaction", topic, rng)
-        transactions = self._model.transactions
-        return self._until(
-            lambda: any(each.committed is None for each in transactions[-2:]), _PATIENCE
-        )
+        return self._until(lambda: commits() > before, _PATIENCE)
 
     def unreplicated_tail(self, topic: str, node: Node, rng: Random) -> bool:
         written = self._write_unreplicated(topic, node, rng)

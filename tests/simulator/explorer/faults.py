@@ -61,8 +61,12 @@ class Faults:
             self.site.operator.call_later(0.1, self.start, node)
         node.start_unless_up()
 
+    def has_failed_sync(self, node: Node) -> bool:
+        """Return whether a write-back has failed since the broker's process began."""
+        return node.process in self._failed_syncs
+
     def halt(self, node: Node) -> None:
-        may_hide_failure = node.process in self._failed_syncs
+        may_hide_failure = self.has_failed_sync(node)
         if node.is_up:
             node.kill(power=False)
         if may_hide_failure:  # so the manual demands a remount

@@ -234,9 +234,10 @@ class Model:
         """Begin a topic's ledger. Requests for its deleted namesake may still reach it."""
         ledger = Ledger(topic, self.site.world.now)
         if old := self.ledgers.get(topic.name):
-            ledger.writes = {n: each for n, each in old.writes.items() if each.offset is None}
+            ledger.writes = {n: each for n, each in old.writes.items() if each.retried_until == inf}
             for each in ledger.writes.values():
                 each.may_be_lost = True
+                each.offset, each.stored_at = None, inf  # a consumer may have read it
             ledger.position.unconfirmed = set(old.position.unconfirmed)
             ledger.highest_stale_offset = ledger.position.highest
             ledger.has_namesake = True

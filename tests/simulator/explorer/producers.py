@@ -11,7 +11,6 @@ from kavka.wire_client import BrokerClient
 from tests.simulator.blackouts.client import TransactionalProducer
 from tests.simulator.clients import DATA_LOSS_ERRORS, Sender
 from tests.simulator.explorer import rules
-from tests.simulator.explorer.exposure import NEVER
 from tests.simulator.explorer.model import (
     OFFSETS,
     TRANSACTIONS,
@@ -66,7 +65,6 @@ class _Pipeline(Sender):
     """An idempotent producer's batches for one topic, of which several can be in flight."""
 
     attempted_at = 0.0
-    confirmed_at = NEVER  # when the latest successful attempt began
     _ledger: Ledger
     _broker: int
 
@@ -76,6 +74,7 @@ class _Pipeline(Sender):
             producer_id, TopicPartition(topic, 0), self, site.world, site.network, site.nodes
         )
         self._model = model
+        self.confirmed_at = site.world.now  # later, when the latest successful attempt began
 
     @property
     def is_from_leader(self) -> bool:

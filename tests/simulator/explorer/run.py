@@ -180,7 +180,8 @@ class Run:
         if len(replicas) < 2 or node.broker_id not in replicas or not has_small_segments:
             return False
         self.inspect()
-        if not (segments := self._inner_segments(topic, node)):
+        segments = self._inner_segments(topic, node)
+        if not segments or self.faults.has_failed_sync(node):
             return False
         self.faults.halt(node)
         self.observer.damaged.add((node, topic))
