@@ -88,7 +88,8 @@ class RemoteReplica:
         just become leader.
         """
         self.last_caught_up = now if in_sync else NEVER
-        self.suspect_fetches = 0  # the new epoch fences them
+        # A follower can learn of an epoch, fetch and lose its records before the leader does.
+        self.suspect_fetches = 0 if in_sync else FETCHES_IN_FLIGHT_MAX
         self._end_at_last_fetch = leader_end
         self._fetched_at = now
         if forget:

@@ -7,7 +7,7 @@ again, unchanged. That raises their versions, on which every ISR write depends.
 
 A fetch of the earlier process can be late too, and make the leader write with the new version. A
 leader that learns of another writer's version therefore lets no follower join by its next fetches
-(``RemoteReplica.suspect_fetches``).
+(``RemoteReplica.suspect_fetches``). That version can also come with a new leader epoch.
 
 A leader that runs Kavka reads the state again when its write fails. Kafka never does, and could no
 longer change the ISR, so a cluster that may include Kafka brokers does without this fence.
