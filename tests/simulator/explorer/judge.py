@@ -94,9 +94,8 @@ class Judge:
             counts["records that a group may skip"] += sum(each < start for each in offsets)
             counts["topics"] += 1
             counts["topics of which a group may skip some records"] += start > 0
-            counts["topics of which a group may skip all records"] += start > max(
-                offsets, default=inf
-            )
+            last = max(offsets, default=inf)
+            counts["topics of which a group may skip all records"] += start > last
 
     # -- recovery -------------------------------------------------------------------------------
 

@@ -289,7 +289,8 @@ class Model:
             return
         for write in ledger.writes.values():
             if write.is_promised and write.offset >= log.log_end_offset:
-                raise BrokenPromise(f"incomplete ISR member: {node.broker_id} lacks {write}")
+                self.site.world.violation(f"incomplete ISR member: {node.broker_id} lacks {write}")
+                return
 
     def expose(self, topic: str, exposure: Exposure) -> None:
         """Give up the promises that the guarantees do not make for this failure."""

@@ -119,6 +119,9 @@ class _Swarm:
         yield first
         action = rng.choice(("kill", rng.choice(disturbances)))
         yield self._step(action)._replace(topic=first.topic, broker=first.broker)
+        if aim == "at-open-transaction":  # it ends while the disturbance lasts
+            ending = rng.choice(("commit-transaction", "abort-transaction"))
+            yield self._step(ending)._replace(topic=first.topic)
 
     def _step(self, action: str) -> Step:
         rng = self._rng
