@@ -188,6 +188,11 @@ class Ledger:
         """Return whether a group's offset may have been committed for records that are gone."""
         return committed <= self.highest_stale_offset
 
+    def may_have_forgotten_producer(self, last: Write, now: float) -> bool:
+        """Return whether a producer has expired, or its last record may have been deleted."""
+        is_old = now - last.sent_at >= min(self.retention, PRODUCER_RETENTION)
+        return is_old or (last.offset or 0) < self.deleted_before
+
     def may_have_been_hidden(self, write: Write, now: float) -> bool:
         """Return whether a consumer may have read a log that had a lost record in its place."""
         if not (self.is_compacted and self.may_have_lost_flushed_records):

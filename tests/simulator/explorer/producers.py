@@ -184,6 +184,7 @@ class Transactor(_Writer):
         self._session: _TransactionalSession | None = None
         self._open: Transaction | None = None
         self._written_at: dict[Ledger, float] = {}  # when the latest successful attempt began
+        self._last_writes: dict[Ledger, Write] = {}
         self._sending: Ledger | None = None
         self._began_at = self._idle_since = self.world.now  # of the session
         self._note_coordinator()
@@ -215,6 +216,10 @@ class Transactor(_Writer):
             return True
         if ledger is None or code not in DATA_LOSS_ERRORS:
             return False
+        # As in Kafka, the marker of a forgotten producer leaves it without a sequence to continue.
+        last = self._last_writes.get(ledger)
+        if last and ledger.may_have_forgotten_producer(last, self.world.now):
+            return True
         written_at = self._written_at.get(ledger, self._began_at)
         return forgot_at[ledger.name] >= written_at or not ledger.is_open
 
@@ -258,6 +263,7 @@ class Transactor(_Writer):
         first = await self._session.send(ledger.name, writes)
         self._sending = None
         self._written_at[ledger] = self._session.attempted_at
+        self._last_writes[ledger] = writes[0]
         _acknowledge(self.model, ledger, writes, first, self._session)
         for earlier in self.transactions[:-1]:  # or the coordinator would not have begun this one
             earlier.finished_at = min(earlier.finished_at, self.world.now)
