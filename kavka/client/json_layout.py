@@ -2,13 +2,13 @@
 
 import os
 import re
-from itertools import accumulate
 from typing import Final
 
 import msgspec
 
+from kavka.runtime.json_input import nesting_depth
+
 _DEPTH_MAX: Final = 32  # indentation multiplies the size of deeply nested JSON
-_BRACKET: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|([][{}])""")
 _CONSTANT: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|(NaN|-?Infinity)""")
 
 _ENCODER: Final = msgspec.json.Encoder(enc_hook=lambda number: msgspec.Raw(str(number)))
@@ -21,8 +21,7 @@ def compact(value: object) -> str:
 
 def indented(json: str) -> str:
     """Indent JSON. Text that is invalid or very deeply nested is returned unchanged."""
-    brackets = filter(None, _BRACKET.findall(json))
-    if max(accumulate(1 if each in "[{" else -1 for each in brackets), default=0) > _DEPTH_MAX:
+    if nesting_depth(json) > _DEPTH_MAX:
         return json
     # The formatter does not know NaN and the infinities, so they pass as marked strings.
     mark = os.urandom(16).hex()

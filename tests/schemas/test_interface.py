@@ -150,7 +150,7 @@ def test_expensive_records_are_refused(small_budgets):
         (doubling_avro("null"), b""),
         (doubling_json("string"), b"1"),
         (parse("JSON", {"$ref": "#"}), b"1"),
-        (parse("JSON", {}), b"[" * 10_000),
+        (parse("JSON", {}), b"[" * 10_000 + b"]" * 10_000),
         (
             parse("PROTOBUF", f'syntax="proto3"; message M {{ repeated M m=1; {wide} }}'),
             b"\n\0" * 999,

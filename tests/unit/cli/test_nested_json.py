@@ -41,3 +41,9 @@ def test_other_files_name_the_cause(tmp_path: Path) -> None:
         decode_topics(f"[{nested()}]".encode())
     with pytest.raises(ValueError, match="Line 2"):
         decode_topics(b"name,configs\nt," + b"[" * 100_000)
+
+
+def test_many_entries_and_brackets_in_strings_are_not_nesting() -> None:
+    entry = {"name": "t", "configs": {"note": '\\"' + "[" * 1001}}
+    entries = [entry | {"name": f"t{number}"} for number in range(1001)]
+    assert len(decode_topics(msgspec.json.encode(entries))) == len(entries)
