@@ -99,8 +99,10 @@ def _stack_of(thread: int, file: IO[bytes]) -> str:
     file.truncate()
     faulthandler.dump_traceback(file)
     file.seek(0)
-    _, _, own = file.read().decode(errors="replace").partition(f"{thread:x} (most recent")
-    calls = re.findall(_CALL, own.partition("\n\n")[0])
+    stacks = file.read().decode(errors="replace")
+    # The heading goes on in a way that depends on Python's version: 3.14 adds the thread's name.
+    own = re.search(rf"(?m)^Thread 0x0*{thread:x} .*\n((?:  .*\n)*)", stacks)
+    calls = re.findall(_CALL, own[1]) if own else []
     return " < ".join(
         f"{os.path.basename(name)}:{line}:{call}" for name, line, call in calls[:_FRAMES_MAX]
     )
