@@ -1,5 +1,6 @@
 """``/metrics`` and ``/figures`` under traffic from real clients."""
 
+import os
 import time
 from collections.abc import Callable
 
@@ -112,8 +113,10 @@ def test_all_metrics_are_exposed_after_produce_and_consume(
 
     scrape(browser)
     work()
-    # The disk read latency is unknown if nothing was read from disk.
-    expected = {f"dms_{name}" for name in METRICS} - {"dms_broker_disk_read_await"} | DASHBOARDS
+    unknown = {"broker_disk_read_await"}  # if nothing was read from disk
+    if os.major(broker.data_dir.stat().st_dev) == 0:  # no block device, as with tmpfs
+        unknown.add("broker_disk_write_await")
+    expected = {f"dms_{name}" for name in METRICS.keys() - unknown} | DASHBOARDS
     scrape_when(browser, lambda series: expected <= names(series))
 
 
