@@ -93,7 +93,8 @@ class TlsReloader:
                 continue
             options = _without_fallback_for_new(options, settings.options(self._config))
             if await self._loop.run_in_executor(None, settings.changed, options):
-                load = settings.load if is_explicit else settings.load_renewal
+                load_as_set = partial(self._load_as_set, settings)
+                load = load_as_set if is_explicit else settings.load_renewal
                 await self._loop.run_in_executor(None, load, options)
         for name in [*self._settings]:
             if name not in endpoints and name not in opened:
@@ -207,9 +208,13 @@ class TlsReloader:
             else:
                 self._explicit.clear()
 
+    def _load_as_set(self, live: "LiveContext", options: "Options") -> "Snapshot":
+        """Load stores that were set explicitly. A starting broker takes any that load. *Blocks*."""
+        return live.load_replacement(options) if self.is_serving else live.load(options)
+
     def _load_anyway(self, live: "LiveContext", sets_keys: bool, options: "Options") -> "Snapshot":
         """Load stores that were set explicitly, with a warning if they are unfit. *Blocks*."""
-        snapshot = live.load(options)
+        snapshot = self._load_as_set(live, options)
         if self.is_serving and (reason := live.why_unfit(snapshot)):
             keeps_keys = not sets_keys and snapshot.loaded.keys != live.loaded.keys
             if keeps_keys and (kept := live.with_present_keys(snapshot)):

@@ -15,6 +15,7 @@ from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
 from kavka.security.tls import der, expiry, pem, suites
 from kavka.security.tls.entries import KeyEntry, KeyStoreError, Store, WrongPassword
+from kavka.security.tls.signatures import WEAK_SIGNATURE
 from kavka.security.tls.stores import read_store, read_trusted
 
 if TYPE_CHECKING:
@@ -43,9 +44,7 @@ _KEY_MISMATCH: Final = (
 )
 # Cause and remedy, by OpenSSL's reason for rejecting a key or its chain.
 _KEY_ERRORS: Final = {
-    "CA_MD_TOO_WEAK": "a certificate in its chain is signed with SHA-1 or MD5, which OpenSSL "
-    "rejects; have it reissued with SHA-256 (`keytool -gencert -sigalg SHA256withRSA` or "
-    "`openssl x509 -req -sha256`). The key can stay",
+    "CA_MD_TOO_WEAK": f"a certificate in its chain {WEAK_SIGNATURE}",
     "EE_KEY_TOO_SMALL": "the key is too short; create an RSA key of at least 2048 bits or an EC "
     "key of at least 256 bits",
     "CA_KEY_TOO_SMALL": "a CA in its chain has too short a key; have the certificate issued by a "

@@ -89,6 +89,11 @@ def issuer(certificate: bytes) -> bytes:
     return _certificate_field(certificate, 2)
 
 
+def signature_algorithm(certificate: bytes) -> bytes:
+    """Return the content of the AlgorithmIdentifier of a certificate's signature."""
+    return _certificate_field(certificate, 1)
+
+
 def public_key_info(certificate: bytes) -> bytes:
     """Return a certificate's encoded SubjectPublicKeyInfo."""
     return encode(SEQUENCE, _certificate_field(certificate, 5))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
+from kavka.runtime.loggers import get_logger
 from kavka.security.tls import der, pem, renewal
 from kavka.security.tls.context import (
     LoadedContext,
@@ -18,9 +19,12 @@ from kavka.security.tls.context import (
     store_files,
 )
 from kavka.security.tls.entries import KeyStoreError
+from kavka.security.tls.signatures import why_weak
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
+
+log = get_logger("kavka.tls")
 
 _RETRY_POLLS: Final = 10  # between attempts to load files that failed and have not changed
 
@@ -109,9 +113,17 @@ class LiveContext:
         snapshot = self.load_renewal(options)
         return snapshot if self._source(options) == source else None
 
-    def load_renewal(self, options: Options) -> Snapshot:
-        """Load as :meth:`load` does, but reject files that are unfit to replace those in use."""
+    def load_replacement(self, options: Options) -> Snapshot:
+        """Load as :meth:`load` does, but reject new certificates that have a weak signature."""
         snapshot = self.load(options)
+        new = [each for each in snapshot.loaded.chains if each not in self.loaded.chains]
+        if reason := why_weak(new):
+            raise ConfigError("ssl.keystore.location", f"Listener {self.listener}: {reason}")
+        return snapshot
+
+    def load_renewal(self, options: Options) -> Snapshot:
+        """Load a replacement, and also reject files that would fail where those in use work."""
+        snapshot = self.load_replacement(options)
         if reason := self.why_unfit(snapshot):
             raise ConfigError("", f"Listener {self.listener}: {reason}")
         return snapshot
@@ -127,6 +139,8 @@ class LiveContext:
         """Use ``snapshot`` for new connections."""
         self._current = snapshot
         self.files = snapshot.options.files
+        if reason := why_weak(snapshot.loaded.chains):
+            log.warning("Using the key store, although %s listener=%s", reason, self.listener)
 
     def _build(self, options: Options) -> LoadedContext:
         raise NotImplementedError

@@ -30,6 +30,7 @@ from kavka.security.tls.entries import KeyEntry, KeyStoreError
 from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from kavka.security.tls.renewal import NOT_FOR_CLIENTS, is_accepted
 from kavka.security.tls.seal import Seal
+from kavka.security.tls.signatures import why_weak
 from kavka.security.tls.stores import read_store, read_trusted
 
 _KEYS: Final = ".keystore.pem"
@@ -188,6 +189,8 @@ def _check_usable(
 ) -> None:
     """Raise ConfigError if clients or other brokers could not connect with the saved stores."""
     loaded = _check_with_openssl(staged)
+    if reason := why_weak(loaded.chains):
+        raise ConfigError("key_store", f"The key store cannot be used: {reason}")
     for entry in entries:
         _check_validity(entry.chain[0])
     if for_brokers and staged.trust_store and not verifies(loaded, loaded.trusted):

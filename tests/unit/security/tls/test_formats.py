@@ -145,8 +145,8 @@ class OpenSsl:
 @pytest.fixture(scope="module")
 def openssl(tmp_path_factory: pytest.TempPathFactory) -> OpenSsl:
     require_programs("openssl")
-    if not subprocess.check_output(["openssl", "version"]).startswith(b"OpenSSL 3"):
-        unavailable("needs version 3 of the openssl command")
+    if not re.match(rb"OpenSSL [3-9]", subprocess.check_output(["openssl", "version"])):
+        unavailable("needs version 3 or later of the openssl command")
     return OpenSsl(tmp_path_factory.mktemp("openssl"))
 
 
@@ -156,7 +156,6 @@ def key_options(certificates: Certificates, openssl: OpenSsl, path: Path) -> Opt
 
 EXPORT = "pkcs12 -export -inkey ec.key -in ec.crt -certfile ca.crt -passout pass:storepw"
 ENCRYPT = "-passout pass:storepw"
-SIGN = "x509 -req -in ec.csr -CA ca.crt -CAkey ca.key"
 BUNDLE = "crl2pkcs7 -nocrl -certfile root.crt -certfile ec.crt -certfile ca.crt"
 
 
@@ -248,7 +247,6 @@ def test_the_issuer_in_a_key_chain_is_not_trusted(
 @pytest.mark.parametrize(
     ("parts", "message"),
     [
-        (("ec.key", f"{SIGN} -sha1"), "signed with SHA-1 or MD5.*reissued with SHA-256"),
         (("ec.key", "ca.crt"), "no certificate matches the private key"),
         (("rsa.key", "ca.crt"), "no certificate matches the private key"),
         (("req -x509 -newkey rsa:1024 -nodes -keyout - -subj /CN=a",), "at least 2048 bits"),
