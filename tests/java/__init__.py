@@ -7,6 +7,7 @@ import fcntl
 import functools
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import time
@@ -18,6 +19,7 @@ import pytest
 
 from tests.java.maven import LIBRARIES, write_project
 from tests.java.tools import Tools
+from tests.platforms.environments import from_conda_forge
 from tests.support.prerequisites import require_programs
 
 HERE = Path(__file__).parent
@@ -27,6 +29,9 @@ _PROJECT = CACHE / "maven"
 RELEASES = ("4.3", "2.3", "1.1", "0.11", "0.10")
 CLOSING = ("0.10",)
 """Releases whose tools always exit the JVM, and therefore cannot share one."""
+_ON_OLD_JAVA = ("2.3", "1.1", "0.11", "0.10")
+"""Releases whose SASL code calls ``Subject.getSubject``, which throws from Java 23 on."""
+_LAST_OLD_JAVA = 22
 
 # Verifying the bytecode of released jars only slows class loading. The flag causes a warning.
 NO_VERIFICATION = ("-XX:-PrintWarnings", "-Xverify:none")
@@ -41,6 +46,22 @@ JVM_FLAGS = (
     *NO_VERIFICATION,
     "-Xlog:disable",  # keeps class archive warnings out of the tool's output
 )
+
+
+@functools.cache
+def java_for(release: str) -> str:
+    """Return a ``java`` that can run a release: the machine's, or else one from conda-forge."""
+    require_programs("java")
+    if release not in _ON_OLD_JAVA or _installed_version() <= _LAST_OLD_JAVA:
+        return "java"
+    with _cache_lock():
+        return str(from_conda_forge("openjdk=17") / "bin/java")
+
+
+@functools.cache
+def _installed_version() -> int:
+    shown = subprocess.run(["java", "-version"], capture_output=True, text=True, check=True).stderr
+    return int(re.findall(r'version "(\d+)', shown)[0])
 
 
 @functools.cache
@@ -116,7 +137,7 @@ def _archive(release: str) -> Path:
     Class loading takes half of a tool's run time. The first tool of a release that exits normally
     writes the archive, and later ones use it.
     """
-    jvm = Path(shutil.which("java") or "java").resolve()
+    jvm = Path(shutil.which(java_for(release)) or "java").resolve()
     mark = hashlib.sha256(f"{jvm} {class_path(release)}".encode()).hexdigest()[:16]
     return CACHE / f"{release}-{mark}.jsa"
 
@@ -150,7 +171,7 @@ def _command(
     config = HERE / ("log4j2.properties" if release.startswith("4") else "log4j.properties")
     logging = "log4j2.configurationFile" if release.startswith("4") else "log4j.configuration"
     return [
-        "java",
+        java_for(release),
         *(flags or _quick_start_flags(release)),
         f"-D{logging}=file:{config}",
         "-cp", classes, main_class, *arguments,

@@ -3,7 +3,8 @@
 The tests would do so on demand, but with one Maven run per release, for which all workers wait.
 """
 
-from tests.java import RELEASES, fetch, own_classes
+from tests.java import RELEASES, fetch, java_for, own_classes
 
 fetch(*RELEASES, "4.4", "streams-4.3", "compiler")
 own_classes()
+java_for(RELEASES[-1])
