@@ -10,7 +10,7 @@ permissions:
 jobs:
   explore:
     name: Fresh seeds ${{ matrix.worker }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 50
     strategy:
       fail-fast: false

@@ -13,7 +13,7 @@ jobs:
     uses: ./.github/workflows/explore.yml
 
   parts:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 5
     outputs:
       names: ${{ steps.list.outputs.names }}
@@ -30,7 +30,7 @@ jobs:
   long:
     name: ${{ matrix.part }}
     needs: parts
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -43,6 +43,10 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11" # the oldest allowed dependencies have no wheels for later ones
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "17"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces, mounts or Podman would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}

@@ -19,7 +19,7 @@ jobs:
     uses: ./.github/workflows/explore.yml
 
   packages:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
       - uses: actions/checkout@v5
@@ -50,7 +50,7 @@ jobs:
     strategy:
       matrix:
         include:
-          - { architecture: amd64, runner: ubuntu-latest }
+          - { architecture: amd64, runner: ubuntu-24.04 }
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 20
@@ -79,7 +79,7 @@ jobs:
 
   long:
     name: ${{ matrix.part }}
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -93,13 +93,17 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "17"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces or mounts would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}
 
   release:
     needs: [tests, explore, long, packages, image]
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:
       contents: write
@@ -119,7 +123,7 @@ jobs:
   publish-image:
     if: vars.PUBLISH_IMAGE == 'true'
     needs: release
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 20
     permissions:
       packages: write
@@ -153,7 +157,7 @@ jobs:
   publish-packages:
     if: vars.PUBLISH_PYPI == 'true'
     needs: release
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     environment: pypi
     permissions:

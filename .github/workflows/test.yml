@@ -22,7 +22,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        os: [ubuntu-latest, macos-latest, windows-latest]
+        os: [ubuntu-24.04, macos-15, windows-2025]
         python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
     steps:
       - uses: actions/checkout@v5
@@ -35,13 +35,13 @@ jobs:
 
   alpine:
     name: Alpine without a compiler
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
       - uses: actions/checkout@v5
       # confluent-kafka has no wheel for musl, so Kavka's own commands serve as the client.
       - run: |
-          docker run --rm --interactive --volume "$PWD:/source" python:3-alpine sh -eu <<'SCRIPT'
+          docker run --rm --interactive --volume "$PWD:/source" python:3.14-alpine sh -eu <<'SCRIPT'
           pip install /source
           kavka serve &
           until kavka topics --list </dev/null; do sleep 1; done
@@ -51,10 +51,17 @@ jobs:
 
   suite:
     name: Lint, types and the whole suite
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "17"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces or mounts would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run

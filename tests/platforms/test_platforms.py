@@ -131,6 +131,11 @@ def test_the_workflow_covers_every_supported_python():
     assert tuple(re.findall(r"3\.\d+", re.search(r"python: \[.*]", workflow)[0])) == PYTHONS
 
 
+def test_only_one_workflow_follows_the_newest_runners():
+    workflows = (ROOT / ".github/workflows").iterdir()
+    assert [each.name for each in workflows if "-latest" in each.read_text()] == ["newest.yml"]
+
+
 @pytest.mark.long
 def test_the_workflow_passes_actionlint():
     actionlint = shutil.which("actionlint") or from_conda_forge("actionlint") / "bin/actionlint"
