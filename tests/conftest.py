@@ -3,6 +3,7 @@
 import faulthandler
 import gc
 import os
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
@@ -136,6 +137,35 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     """Check a test's prerequisites before its fixtures start."""
     for mark in item.iter_markers("prerequisite"):
         mark.kwargs["check"]()
+    if item.get_closest_marker("java"):
+        from tests.support.prerequisites import require_programs
+
+        require_programs("java", "mvn")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call() -> Iterator[None]:
+    """Skip a test, outside CI, if it tries to start a program that is not installed."""
+    from tests.support.prerequisites import programs_required_on_use
+
+    with programs_required_on_use():
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True, specname="pytest_runtest_setup")
+def pytest_runtest_setup_fixtures() -> Iterator[None]:
+    """Do the same if one of its fixtures does."""
+    return (yield from pytest_runtest_call())
+
+
+def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+    """Count the skipped tests by reason."""
+    skipped = terminalreporter.stats.get("skipped", [])
+    reasons = Counter(report.longrepr[-1].removeprefix("Skipped: ") for report in skipped)
+    if reasons:
+        terminalreporter.section("skipped tests")
+    for reason, count in reasons.most_common():
+        terminalreporter.line(f"{count:5} {reason}")
 
 
 def pytest_timeout_set_timer(item: pytest.Item, settings: pytest_timeout.Settings) -> None:

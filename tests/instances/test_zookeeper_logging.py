@@ -11,6 +11,7 @@ from kavka.management.instances import files, zookeeper
 from kavka.management.instances.process_supervisor import ProcessSupervisor
 from tests.support.broker_process import free_port
 from tests.support.prerequisites import require_programs
+from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = pytest.mark.cluster
 
@@ -38,6 +39,7 @@ def fetch_release(home: Path, version: str) -> None:
     subprocess.run(command, cwd=home, check=True, timeout=600)
 
 
+@needs_zookeeper
 @pytest.mark.parametrize(
     "release",
     [None, *(pytest.param(each, marks=pytest.mark.long) for each in LOGGERS)],

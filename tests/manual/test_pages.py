@@ -16,6 +16,8 @@ from tests.manual import reference
 from tests.manual.__main__ import ALONE
 from tests.manual.blocks import PAGES, ROOT, Block, anchors
 from tests.manual.expected import EXPECTED, SECTIONS, Expected
+from tests.support.prerequisites import PROGRAMS, require_programs
+from tests.support.zookeeper import require_zookeeper
 
 COMMANDS = {section: {block.name for block in found} for section, found in SECTIONS.items()}
 # The pages that a new user follows. Running the others is a long test.
@@ -24,6 +26,16 @@ FIRST_PAGES = ("README.md", "examples/README.md", "docs/api.md", "docs/tutorial.
 
 def has_commands_to_run(section: str) -> bool:
     return bool(COMMANDS[section] - EXPECTED.get(section, Expected()).not_run.keys())
+
+
+def require_programs_of(section: str) -> None:
+    """Check for the programs that a section's commands, or their setup, mention."""
+    expected = EXPECTED.get(section, Expected())
+    commands = [each.text for each in SECTIONS[section] if each.name not in expected.not_run]
+    text = "\n".join([*commands, expected.before, *expected.by_hand.values()])
+    require_programs(*(name for name in PROGRAMS if re.search(rf"\b{name} ", text)))
+    if re.search("kavka (instance create|cluster up)", text):
+        require_zookeeper()
 
 
 def run(section: str, environment: dict[str, str]) -> "subprocess.CompletedProcess[str]":
@@ -60,6 +72,7 @@ def runs(request: pytest.FixtureRequest) -> Iterator[dict[str, Future]]:
     ],
 )
 def test_commands_work_as_written(runs: dict[str, Future], section: str) -> None:
+    require_programs_of(section)
     done = runs[section].result()
     assert done.returncode == 0, done.stdout
 

@@ -11,6 +11,7 @@ from kazoo.client import KazooClient
 from kavka.management.instances.zookeeper import java_command
 from tests.java import command, run_tool
 from tests.support.broker_process import wait_for
+from tests.support.zookeeper import require_zookeeper
 
 SINGLE_BROKER: Mapping[str, str] = {
     "offsets.topic.replication.factor": "1",
@@ -32,6 +33,7 @@ def installed_zookeeper() -> str:
     The client bundled with old Kafka releases cannot parse the address format of newer Java
     versions (ZOOKEEPER-3779).
     """
+    require_zookeeper()
     server = java_command(os.environ)
     return server[server.index("-cp") + 1]
 

@@ -8,10 +8,18 @@ import importlib
 import importlib.util
 import os
 import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import ModuleType
 from typing import NoReturn
 
 import pytest
+
+PROGRAMS = (
+    "curl", "java", "kcat", "keytool", "mvn", "node", "npm", "npx", "openssl", "rclone", "socat",
+    "tinyproxy",
+)  # fmt: skip
+"""Programs that a test may start without checking for them first."""
 
 
 def unavailable(reason: str) -> NoReturn:
@@ -25,6 +33,17 @@ def require_programs(*names: str) -> None:
     """Check that the programs are on PATH."""
     if missing := [name for name in names if shutil.which(name) is None]:
         unavailable(f"needs {', '.join(missing)}")
+
+
+@contextmanager
+def programs_required_on_use() -> Iterator[None]:
+    """Treat a failure to start one of the :data:`PROGRAMS` as a missing prerequisite."""
+    try:
+        yield
+    except FileNotFoundError as error:
+        if error.filename in PROGRAMS:
+            require_programs(error.filename)
+        raise
 
 
 def require_module(name: str) -> ModuleType:

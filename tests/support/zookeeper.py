@@ -47,18 +47,20 @@ def is_installed() -> bool:
     return True
 
 
-def _require_zookeeper() -> None:
+def require_zookeeper() -> None:
+    """Check that ZooKeeper can be started."""
     if not is_installed():
         unavailable("needs ZooKeeper and Java")
 
 
-needs_zookeeper = pytest.mark.prerequisite(check=_require_zookeeper)
+needs_zookeeper = pytest.mark.prerequisite(check=require_zookeeper)
 
 
 class ZooKeeper:
     """One ZooKeeper server, whose data persists across restarts. ``jars`` selects a release."""
 
     def __init__(self, directory: Path, settings: str = "", jars: str = "") -> None:
+        require_zookeeper()
         self._jars = jars
         directory.mkdir(parents=True, exist_ok=True)
         self.directory = directory
