@@ -472,11 +472,10 @@ def test_no_input_breaks_more_than_its_own_connection(
     client_sock.setblocking(False)
     noise = random.Random(seed)
     for kind in kinds:
-        try:
+        # For a session that has failed before, recent Pythons raise the last errno, not SSLError.
+        with contextlib.suppress(OSError):
             client.session.do_handshake()
             client.session.write(frame(Command.ECHO, 7, bytes(200)))
-        except ssl.SSLError:
-            pass
         flight = bytearray(client.outgoing.read() or noise.randbytes(50))
         position = noise.randrange(len(flight))
         if kind == "flip":
