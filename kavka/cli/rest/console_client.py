@@ -259,6 +259,9 @@ class ConsoleClient:
                 f"Cannot read a certificate from {self._ca_file}. Specify a PEM file, such as "
                 "ca.crt"
             ) from None
+        # Accept the CAs that connections to brokers accept. From Python 3.13, the default context
+        # rejects one without a key usage extension, such as `openssl req -x509` creates.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         # Never with the system's CAs, which issue a certificate for some name to anyone.
         context.check_hostname = self._verifies_hostname()
         return context
