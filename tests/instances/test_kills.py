@@ -29,6 +29,7 @@ from kavka.replication.membership.registration import prepare_store
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
 from tests.support.broker_process import free_port, wait_for
+from tests.support.zookeeper import needs_zookeeper
 
 CHANGES = ("os.rename", "os.remove", "os.rmdir", "os.mkdir", "subprocess.Popen")
 """Audit events that count as side effects, before which a supervisor may be killed."""
@@ -289,6 +290,7 @@ def test_scaling_and_its_rollback_resume_after_a_kill(home: Home, gaps: range) -
     at_each_change(grow, has_grown, gaps)
 
 
+@needs_zookeeper
 def test_expansion_to_a_cluster_resumes_after_a_kill(home: Home, gaps: range) -> None:
     def begin() -> Folder:
         if (old := home.folder("orders")).try_read() is not None:
