@@ -22,6 +22,7 @@ from typing import Final, NamedTuple, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from kavka import __version__
+from kavka.runtime.tls_defaults import default_context
 
 T = TypeVar("T")
 
@@ -211,7 +212,7 @@ class HttpClient:
                 return connection  # VCR.py has replaced the class, and connects only if it must
             connection.sock.settimeout(self._timeout)
             if is_secure:
-                connection.sock = (self._tls or ssl.create_default_context()).wrap_socket(
+                connection.sock = (self._tls or default_context()).wrap_socket(
                     connection.sock,
                     server_hostname=origin.host if origin.scheme == "https" else peer.host,
                     do_handshake_on_connect=False,  # so that the handshake can be aborted

@@ -1,7 +1,6 @@
 """Delivery of one email by SMTP."""
 
 import smtplib
-import ssl
 from base64 import b64encode
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -13,6 +12,7 @@ from typing import Final, NamedTuple
 from kavka.management.alarms.channels import Mail
 from kavka.runtime.addresses import split_address
 from kavka.runtime.texts import tr
+from kavka.runtime.tls_defaults import default_context
 
 # Some mail clients hide a folded subject line, and not every server accepts 8-bit text.
 _POLICY: Final = SMTP.clone(max_line_length=900, cte_type="7bit")
@@ -64,7 +64,7 @@ def submit(
     try:
         with closing(_connect(target, timeout)) as server:
             if target.security == "starttls":
-                server.starttls(context=ssl.create_default_context())
+                server.starttls(context=default_context())
             if target.user is not None:
                 _log_in(server, target.user, target.password or "")
             refused = server.send_message(mail, to_addrs=recipients)
@@ -94,8 +94,7 @@ def _replies(refused: dict[str, tuple[int, bytes]]) -> dict[str, Reply]:
 def _connect(target: Mail, timeout: float) -> smtplib.SMTP:
     host, port = split_address(target.server)
     if target.security == "tls":
-        context = ssl.create_default_context()
-        return smtplib.SMTP_SSL(host, int(port), timeout=timeout, context=context)
+        return smtplib.SMTP_SSL(host, int(port), timeout=timeout, context=default_context())
     return smtplib.SMTP(host, int(port), timeout=timeout)
 
 

@@ -8,8 +8,6 @@ from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
-from cryptography import x509
-from cryptography.hazmat.primitives.hashes import SHA256
 
 from kavka.cli.rest.console_client import ConsoleClient, ConsoleUnavailable
 from kavka.security.tls.generate import (
@@ -27,16 +25,6 @@ class Handler(BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.0 200 OK\r\nContent-Length: 1\r\n\r\n7")
 
 
-def without_key_usage(authority):
-    """Return a CA's certificate as ``openssl req -x509`` would have written it."""
-    model = authority.certificate
-    return x509.CertificateBuilder(
-        model.issuer, model.subject, model.public_key(), model.serial_number,
-        model.not_valid_before_utc, model.not_valid_after_utc,
-        [each for each in model.extensions if each.oid != x509.KeyUsage.oid],
-    ).sign(authority.key, SHA256())  # fmt: skip
-
-
 @pytest.fixture(scope="module")
 def certs(tmp_path_factory):
     directory = tmp_path_factory.mktemp("certs")
@@ -44,7 +32,6 @@ def certs(tmp_path_factory):
     authorities = {name: maker.authority(name, elliptic=True) for name in ("own", "other")}
     for name, authority in authorities.items():
         (directory / f"{name}.crt").write_bytes(certificate_pem(authority.certificate))
-    (directory / "plain.crt").write_bytes(certificate_pem(without_key_usage(authorities["own"])))
     subject = CertificateSubject("Billing", ("elsewhere.example",))
     issued = maker.issue(authorities["own"], subject, elliptic=True)
     pem = key_pem(issued.key) + certificate_pem(issued.certificate)
@@ -80,10 +67,6 @@ def get(url, certs, tmp_path, monkeypatch):
 
 def test_the_name_check_can_be_turned_off_with_an_explicit_ca(get):
     assert get(NO_NAME_CHECK, "own.crt") == 7
-
-
-def test_an_explicit_ca_needs_no_key_usage_extension(get):
-    assert get(NO_NAME_CHECK, "plain.crt") == 7
 
 
 @pytest.mark.parametrize(

@@ -246,22 +246,19 @@ class ConsoleClient:
         return self._http
 
     def _tls_context(self) -> "ssl.SSLContext":
-        import ssl
+        from kavka.runtime.tls_defaults import default_context
 
         try:
             if self._ca_file is None:
-                return ssl.create_default_context()
+                return default_context()
             # OpenSSL takes only ASCII, but comments around the certificates may be in any language.
             pem = read_text(self._ca_file).encode("ascii", "ignore").decode()
-            context = ssl.create_default_context(cadata=pem or "\n")  # "" selects the system's CAs
+            context = default_context(pem or "\n")  # "" selects the system's CAs
         except (OSError, TextError):
             raise click.UsageError(
                 f"Cannot read a certificate from {self._ca_file}. Specify a PEM file, such as "
                 "ca.crt"
             ) from None
-        # Accept the CAs that connections to brokers accept. From Python 3.13, the default context
-        # rejects one without a key usage extension, such as `openssl req -x509` creates.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
         # Never with the system's CAs, which issue a certificate for some name to anyone.
         context.check_hostname = self._verifies_hostname()
         return context

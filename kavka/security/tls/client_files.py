@@ -175,10 +175,14 @@ def aiokafka(target: Target) -> str:
     settings = [f"    {name!r}: {value!r}," for name, value in values.items()]
     if target.encrypted:
         lines += [
+            "import ssl",
+            "",
             "from aiokafka.helpers import create_ssl_context",
             "",
             f"CONTEXT = create_ssl_context(cafile={_slashes(target.trust.certificate)!r})",
             f"CONTEXT.check_hostname = {target.trust.check_host_name}",
+            "# From Python 3.13, a CA would otherwise need a key usage extension.",
+            "CONTEXT.verify_flags &= ~ssl.VERIFY_X509_STRICT",
         ]
         settings.append("    'ssl_context': CONTEXT,")
     return "\n".join((*lines, "CLIENT = {", *settings, "}", ""))
