@@ -45,6 +45,7 @@ def _staged(
     from kavka.security.tls.staging import decode
 
     mutual = brokers_use_mutual_tls(broker.config)
+    served = [each.loaded.chains for each in broker.tls.in_use()]
     staging = broker.tls.staging()
     try:
         upload = decode(staging.seal.open(bytes(body.sealed)))
@@ -52,7 +53,12 @@ def _staged(
         raise ConfigError("", "The broker restarted during the upload. Try again") from None
     try:
         result = staging.stage(
-            upload, used, validate_only=body.validate_only, for_brokers=for_brokers, mutual=mutual
+            upload,
+            used,
+            validate_only=body.validate_only,
+            for_brokers=for_brokers,
+            mutual=mutual,
+            served=served,
         )
     except OSError as error:
         raise ConfigError("", f"Cannot store the uploaded files: {error.strerror}") from None

@@ -8,7 +8,7 @@ upload removes old files that no setting refers to.
 import base64
 import json
 import secrets
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -101,6 +101,7 @@ class Staging:
         validate_only: bool = False,
         for_brokers: bool = False,
         mutual: bool = False,
+        served: Sequence[Collection[bytes]] = (),
     ) -> Staged:
         """Validate and save an uploaded key store and trust store, and return their paths.
 
@@ -108,7 +109,8 @@ class Staging:
         ``used`` holds the current values of the broker's settings, which include the paths in use.
         With ``validate_only``, the directory is left as it was, so the returned paths do not exist.
         ``for_brokers`` says that the brokers will verify each other with these stores, and
-        ``mutual`` that they do so in both directions.
+        ``mutual`` that they do so in both directions. ``served`` has the certificates that each
+        listener presents now.
         Raises ConfigError with the name of the upload form's invalid field.
         """
         entries = _read_keys(upload)
@@ -127,6 +129,7 @@ class Staging:
         )
         keep = False
         try:
+            _check_signatures(staged.chains, served)
             _check_usable(staged, entries, for_brokers=for_brokers, mutual=mutual)
             keep = not validate_only
         finally:
@@ -184,13 +187,18 @@ def _read_trust(upload: Upload) -> bytes:
     return b"".join(pem.encode("CERTIFICATE", each) for each in trusted)
 
 
+def _check_signatures(uploaded: list[bytes], served: Sequence[Collection[bytes]]) -> None:
+    """Raise ConfigError if a certificate that is new to a listener has a weak signature."""
+    for present in served or [()]:
+        if reason := why_weak(each for each in uploaded if each not in present):
+            raise ConfigError("key_store", f"The key store cannot be used: {reason}")
+
+
 def _check_usable(
     staged: Staged, entries: list[KeyEntry], *, for_brokers: bool, mutual: bool
 ) -> None:
     """Raise ConfigError if clients or other brokers could not connect with the saved stores."""
     loaded = _check_with_openssl(staged)
-    if reason := why_weak(loaded.chains):
-        raise ConfigError("key_store", f"The key store cannot be used: {reason}")
     for entry in entries:
         _check_validity(entry.chain[0])
     if for_brokers and staged.trust_store and not verifies(loaded, loaded.trusted):

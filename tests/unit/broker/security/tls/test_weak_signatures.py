@@ -107,6 +107,15 @@ def test_an_upload_is_refused(lenient_openssl: None, options: dict[str, str], na
         dry_run(chain(**options))
 
 
+def test_an_upload_may_repeat_the_certificate_in_use(start: Start) -> None:
+    """An upload cannot change the trust store without a key store."""
+    in_use = start(weak := chain("-sha1")).live.loaded.chains
+    staging = Staging(".")
+    staging.stage(Upload(weak.encode(), trust_store=Path("root").read_bytes()), (), served=[in_use])
+    with pytest.raises(ConfigError, match=REMEDY):  # it would be new to the second listener
+        staging.stage(Upload(weak.encode()), (), served=[in_use, ()])
+
+
 @pytest.mark.parametrize("options", [{"root": "-sha1"}, {"leaf": f"-sha256 {PSS}", "key": RSA}])
 def test_a_self_signed_root_and_a_strong_hash_pass(
     start: Start, options: dict[str, str], caplog: pytest.LogCaptureFixture
