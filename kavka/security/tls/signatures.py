@@ -1,7 +1,7 @@
 """Detection of certificates that are signed with a broken hash function.
 
-Clients reject them. OpenSSL used to refuse to load them, but recent versions leave the check to the
-peer.
+Clients that use OpenSSL reject them. OpenSSL used to refuse to load them too, but recent versions
+leave the check to the peer.
 """
 
 from collections.abc import Iterable
@@ -12,8 +12,8 @@ from kavka.security.tls import der
 from kavka.security.tls.principal import distinguished_name
 
 WEAK_SIGNATURE: Final = (
-    "is signed with SHA-1 or MD5, which clients reject; have it reissued with SHA-256 (`keytool "
-    "-gencert -sigalg SHA256withRSA` or `openssl x509 -req -sha256`). The key can stay"
+    "is signed with SHA-1 or MD5, which many clients reject; have it reissued with SHA-256 "
+    "(`keytool -gencert -sigalg SHA256withRSA` or `openssl x509 -req -sha256`). The key can stay"
 )
 _SHA1: Final = "1.3.14.3.2.26"
 _RSA_PSS: Final = "1.2.840.113549.1.1.10"
