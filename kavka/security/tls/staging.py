@@ -129,8 +129,7 @@ class Staging:
         )
         keep = False
         try:
-            _check_signatures(staged.chains, served)
-            _check_usable(staged, entries, for_brokers=for_brokers, mutual=mutual)
+            _check_usable(staged, entries, served, for_brokers=for_brokers, mutual=mutual)
             keep = not validate_only
         finally:
             if not keep:
@@ -187,7 +186,7 @@ def _read_trust(upload: Upload) -> bytes:
     return b"".join(pem.encode("CERTIFICATE", each) for each in trusted)
 
 
-def _check_signatures(uploaded: list[bytes], served: Sequence[Collection[bytes]]) -> None:
+def _check_signatures(uploaded: Sequence[bytes], served: Sequence[Collection[bytes]]) -> None:
     """Raise ConfigError if a certificate that is new to a listener has a weak signature."""
     for present in served or [()]:
         if reason := why_weak(each for each in uploaded if each not in present):
@@ -195,10 +194,16 @@ def _check_signatures(uploaded: list[bytes], served: Sequence[Collection[bytes]]
 
 
 def _check_usable(
-    staged: Staged, entries: list[KeyEntry], *, for_brokers: bool, mutual: bool
+    staged: Staged,
+    entries: list[KeyEntry],
+    served: Sequence[Collection[bytes]],
+    *,
+    for_brokers: bool,
+    mutual: bool,
 ) -> None:
     """Raise ConfigError if clients or other brokers could not connect with the saved stores."""
     loaded = _check_with_openssl(staged)
+    _check_signatures(loaded.chains, served)
     for entry in entries:
         _check_validity(entry.chain[0])
     if for_brokers and staged.trust_store and not verifies(loaded, loaded.trusted):
