@@ -278,6 +278,14 @@ class BrokerValues:
         return self.is_set("inter.broker.protocol.version")
 
     @property
+    def fixed_release(self) -> tuple[int, ...] | None:
+        """The Kafka release in ``inter.broker.protocol.version``, or None if that is unset."""
+        if not self.has_fixed_protocol:
+            return None
+        release = self.get_str("inter.broker.protocol.version").partition("-")[0]
+        return tuple(map(int, release.split(".")))
+
+    @property
     def max_connections_overrides(self) -> dict[str, int]:
         """The limits in ``max.connections.per.ip.overrides``, by host."""
         return _parse_connection_overrides(self.get_str("max.connections.per.ip.overrides"))

@@ -31,7 +31,7 @@ class LoadedConfig(NamedTuple):
     source_warnings: tuple[str, ...]
     """Warnings about input that did not become part of ``config``, such as unknown names."""
     unused_warnings: tuple[str, ...]
-    """Warnings about settings in ``config`` that have no effect, or leave a port open."""
+    """Warnings about settings in ``config`` that have no effect, or a risky one."""
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -128,7 +128,12 @@ def _build(
     return LoadedConfig(
         config,
         (*notices.unsupported(unsupported), *notices.wrong_case(checked)),
-        (*notices.unused(config, checked), *notices.open_listeners(config)),
+        (
+            *notices.unused(config, checked),
+            *notices.open_listeners(config),
+            *notices.unreachable_address(config),
+            *notices.new_group_types(config),
+        ),
     )
 
 

@@ -1,4 +1,4 @@
-"""Startup warnings about ignored settings, and errors for settings that are unsafe to ignore."""
+"""Startup warnings about ignored or risky settings, and errors for those unsafe to ignore."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
@@ -32,6 +32,8 @@ _OVERRIDDEN_BY: Final = {
     "advertised.port": ("advertised.listeners", "listeners"),
 }
 _ZOOKEEPER: Final = "zookeeper.connect"
+# From this release on, Kafka skips the records of unknown group types in __consumer_offsets.
+_SKIPS_UNKNOWN_GROUPS: Final = (3, 5)
 
 
 def fatal_errors(settings: Iterable[Setting], all_keys: Mapping[str, Setting]) -> list[ConfigError]:
@@ -157,6 +159,48 @@ def open_listeners(config: BrokerConfig) -> list[str]:
         "to require it on every port, or false to keep them",
         [str(each) for each in config.listeners if each.protocol == "PLAINTEXT"],
     )
+
+
+def unreachable_address(config: BrokerConfig) -> list[str]:
+    """Warn if the broker binds loopback by default, but advertises another host.
+
+    Kafka binds all interfaces by default, so its files often name only the advertised address.
+    """
+    if config.is_set("listeners") or config.is_set("host.name"):
+        return []
+    bound = config.get_str("host.name")
+    advertised = config.advertised_listeners
+    unreachable = [str(each) for each in advertised if each.host not in (bound, "localhost")]
+    if not unreachable:
+        return []
+    if profile_of(config) is DEFAULT:
+        remedy = f"listeners=PLAINTEXT://:{config.get_int('port')}"
+    else:
+        remedy = "host.name=0.0.0.0"  # keeps the profile's listeners
+    return [
+        f"WARNING: clients cannot reach the advertised {', '.join(unreachable)}, because the "
+        f"broker listens only on {bound}. To listen on all interfaces, as Kafka does, set "
+        f"{remedy}. If a proxy on this machine forwards that address, set host.name={bound}"
+    ]
+
+
+def new_group_types(config: BrokerConfig) -> list[str]:
+    """Warn if clients can create groups that the Kafka release of the fixed protocol cannot load.
+
+    Such a release stops loading a partition of ``__consumer_offsets`` at the first unknown record,
+    so the classic groups of that partition lose their later offsets too.
+    """
+    release = config.fixed_release
+    offers_new_groups = config.get_str("compatibility") == "latest"
+    if release is None or release >= _SKIPS_UNKNOWN_GROUPS or not offers_new_groups:
+        return []
+    name = "inter.broker.protocol.version"
+    return [
+        f"WARNING: {name}={config.get_str(name)} does not turn off share groups and "
+        "group.protocol=consumer. Once a client has used either, Kafka before 3.5 loses the "
+        "offsets of other groups too. For Kafka 2.3, set compatibility=2.3.0; for a later Kafka, "
+        f"keep such clients away. If you no longer need Kafka, remove {name}"
+    ]
 
 
 def _unprefixed(setting: Setting) -> str:

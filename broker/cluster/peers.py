@@ -1,6 +1,5 @@
 """Inter-broker connections: addresses, security and protocol versions."""
 
-import re
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -40,12 +39,9 @@ class Peers:
         self.control_listener = control_plane.upper() if control_plane else self.listener
         self._client_id = str(node_id)  # Kafka's brokers use the same client id
         self._timeout = config.get_int("controller.socket.timeout.ms") / 1000
-        self._fixed: Versions | None = None
+        release = config.fixed_release
+        self._fixed = None if release is None else fixed_versions(release)
         self._closers: list[Callable[[], None]] = []
-        if config.has_fixed_protocol:
-            release = config.get_str("inter.broker.protocol.version")
-            numbers = re.findall(r"\d+", release.partition("-")[0])
-            self._fixed = fixed_versions(tuple(map(int, numbers)))
 
     @property
     def fixed_versions(self) -> Versions | None:

@@ -310,6 +310,52 @@ def test_kafkas_sample_file_warns_about_the_replication_factor(file: Path) -> No
         assert "New topics need" not in warning_text(file, {}, settled)
 
 
+@pytest.mark.parametrize(
+    ("settings", "remedy"),
+    [
+        ("advertised.listeners=PLAINTEXT://kafka.example.org:9092", "listeners=PLAINTEXT://:9092"),
+        ("advertised.listeners=PLAINTEXT://:9092", "listeners=PLAINTEXT://:9092"),
+        ("advertised.host.name=127.0.0.2 port=9192", "listeners=PLAINTEXT://:9192"),
+        ("advertised.host.name=kafka.example.org profile=managed", "host.name=0.0.0.0"),
+    ],
+)
+def test_an_advertised_address_that_is_not_bound_gets_a_remedy(
+    file: Path, settings: str, remedy: str
+) -> None:
+    file.write_text(SHIPPED)
+    assert f"as Kafka does, set {remedy}." in warning_text(file, {}, *settings.split())
+    for settled in (remedy, "host.name=127.0.0.1"):
+        assert "cannot reach" not in warning_text(file, {}, *settings.split(), settled)
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "port=9192",
+        "profile=managed",
+        "advertised.listeners=PLAINTEXT://localhost:9092",
+        "advertised.listeners=PLAINTEXT://127.0.0.1:19092",
+    ],
+)
+def test_a_broker_for_local_clients_gets_no_warning(setting: str) -> None:
+    assert warning_text(None, {}, setting) == ""
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_warned"),
+    [
+        ("inter.broker.protocol.version=2.3", True),
+        ("inter.broker.protocol.version=0.10.2-IV0", True),
+        ("inter.broker.protocol.version=3.4-IV0", True),
+        ("inter.broker.protocol.version=3.5", False),
+        ("inter.broker.protocol.version=2.3 compatibility=2.3.0", False),
+        ("compatibility=1.1.0", False),
+    ],
+)
+def test_an_old_protocol_version_warns_of_new_group_types(settings: str, is_warned: bool) -> None:
+    assert ("set compatibility=2.3.0" in warning_text(None, {}, *settings.split())) == is_warned
+
+
 def test_a_mapping_is_loaded_like_a_file(file: Path) -> None:
     settings = {
         "process.roles": "broker,controller",
@@ -334,7 +380,7 @@ def test_a_mapping_is_loaded_like_a_file(file: Path) -> None:
     ("weaker", "stronger"),
     [
         ("port=1", "listeners=PLAINTEXT://:2"),
-        ("advertised.host.name=a", "advertised.listeners=PLAINTEXT://b:2"),
+        ("advertised.host.name=localhost", "advertised.listeners=PLAINTEXT://127.0.0.1:2"),
         ("log.dir=a", "log.dirs=b"),
         ("log.retention.hours=1", "log.retention.ms=2"),
     ],
