@@ -4,6 +4,7 @@ import re
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -12,8 +13,9 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from kavka.config.topic import TOPIC_OPTIONS
 from tests.java import command
+from tests.manual.blocks import blocks
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
-from tests.support.cli import kavka
+from tests.support.cli import kavka, run
 from tests.support.kafka_node import KafkaNode
 
 pytestmark = pytest.mark.java
@@ -29,7 +31,6 @@ sync.topic.configs.interval.seconds=1
 TOPIC_SETTINGS = {
     "compression.zstd.level": "5",
     "local.retention.ms": "1000",
-    "max.message.bytes": "5000000",
     "remote.storage.enable": "false",
 }
 DAY_MS = 86_400_000
@@ -60,38 +61,75 @@ def test_the_file_excludes_the_topic_configs_that_only_kavka_has() -> None:
 
 @pytest.mark.long
 def test_a_topic_with_old_records_and_its_group_are_copied(new: Broker, tmp_path: Path) -> None:
-    section = MANUAL.read_text().partition("## Move back to Kafka")[2]
-    text = section.partition("```properties\n")[2].partition("```")[0]
     with running_broker(tmp_path / "old", {"log.retention.hours": "168"}) as old:
         create_with_old_records(old, "orders", TOPIC_SETTINGS)
         read_to(b"59", old)
         write_aborted_record(old)
-        text = text.replace("127.0.0.1:9092", old.bootstrap)
-        file = tmp_path / "mirror.properties"
-        file.write_text(text.replace("127.0.0.1:9192", new.bootstrap) + SOONER)
-        line = command("mirror-4.3", "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
-        with (tmp_path / "mirror.log").open("w") as log:
-            mirror = subprocess.Popen(line, stdout=log, stderr=log)
-        try:
+        with running_mirror_maker(old, new, tmp_path):
             wait_for("the group", lambda: kavka(new, *DESCRIBE).returncode == 0, timeout=120)
             wait_for("the copy", lambda: offsets(new, "orders")[1] >= COUNT, timeout=60)
-        finally:
-            mirror.terminate()
-            mirror.wait(60)
         assert offsets(new, "orders") == (0, COUNT)
         rest = list(map(int, read_to(b"99", new)))
         assert rest == [*range(rest[0], COUNT)]
         assert 0 < rest[0] <= 60  # some records may be redelivered
 
 
+@pytest.mark.long
+def test_a_group_behind_a_compacted_head_skips_nothing(new: Broker, tmp_path: Path) -> None:
+    with running_broker(tmp_path / "old", {"log.cleaner.backoff.ms": "50"}) as old:
+        settings = {"cleanup.policy": "compact", "max.compaction.lag.ms": "100"}
+        admin = AdminClient({"bootstrap.servers": old.bootstrap})
+        admin.create_topics([NewTopic("orders", 1, 1, config=settings)])["orders"].result(30)
+        producer = Producer({"bootstrap.servers": old.bootstrap})
+        for number in range(COUNT):
+            producer.produce("orders", str(number), key=str(number % 10))
+            if number == 0:
+                assert producer.flush(30) == 0
+                read_to(b"0", old)
+        assert producer.flush(30) == 0
+        first = ("consume", "--topic", "orders", "--from-beginning", "--max-messages", "1")
+        wait_for("the compaction", lambda: kavka(old, *first).stdout == "90\n")
+        read_to(b"99", old, "audit")
+        with running_mirror_maker(old, new, tmp_path):
+            audit = ("groups", "--describe", "--group", "audit")
+            wait_for("the other group", lambda: kavka(new, *audit).returncode == 0, timeout=120)
+            wait_for("the copy", lambda: offsets(new, "orders")[1] >= 10, timeout=60)
+        assert kavka(new, *DESCRIBE).returncode != 0  # so the guide demands auto.offset.reset
+        assert list(map(int, read_to(b"99", new))) == [*range(90, COUNT)]
+
+
+@contextmanager
+def running_mirror_maker(old: Broker, new: Broker, directory: Path) -> Iterator[None]:
+    """Prepare the new cluster and run MirrorMaker, both as the manual says."""
+
+    def from_manual(start: str) -> str:
+        found = blocks(MANUAL, "sh", "properties")
+        (text,) = (each.text for each in found if each.text.startswith(start))
+        text = text.replace("127.0.0.1:9092", old.bootstrap)
+        return text.replace("127.0.0.1:9192", new.bootstrap)
+
+    _, *arguments = from_manual("kavka configs alter").replace("\\\n", "").split()
+    assert run(*arguments).returncode == 0
+    file = directory / "mirror.properties"
+    file.write_text(from_manual("clusters=") + SOONER)
+    line = command("mirror-4.3", "org.apache.kafka.connect.mirror.MirrorMaker", str(file))
+    with (directory / "mirror.log").open("w") as log:
+        mirror = subprocess.Popen(line, stdout=log, stderr=log)
+    try:
+        yield
+    finally:
+        mirror.terminate()
+        mirror.wait(60)
+
+
 def create_with_old_records(broker: Broker, topic: str, settings: dict[str, str]) -> None:
-    """Create a topic with records that are four to six days old. The second to last is 2 MB."""
+    """Create a topic with records that are four to six days old. The second to last is 3 MB."""
     admin = AdminClient({"bootstrap.servers": broker.bootstrap})
     admin.create_topics([NewTopic(topic, 1, 1, config=settings)])[topic].result(30)
     producer = Producer({"bootstrap.servers": broker.bootstrap, "message.max.bytes": 5_000_000})
     oldest = int(time.time() * 1000) - 6 * DAY_MS
     for number in range(COUNT):
-        key = bytes(2_000_000) if number == COUNT - 2 else None
+        key = bytes(3_000_000) if number == COUNT - 2 else None
         producer.produce(topic, str(number), key, timestamp=oldest + number * 2 * DAY_MS // COUNT)
     assert producer.flush(30) == 0
 
@@ -114,12 +152,12 @@ def offsets(broker: Broker, topic: str) -> tuple[int, int]:
         consumer.close()
 
 
-def read_to(last: bytes, broker: Broker) -> list[bytes]:
+def read_to(last: bytes, broker: Broker, group: str = "billing") -> list[bytes]:
     """Consume from the group's committed offset through the value ``last``, and commit."""
     consumer = Consumer(
         {
             "bootstrap.servers": broker.bootstrap,
-            "group.id": "billing",
+            "group.id": group,
             "auto.offset.reset": "earliest",
             "enable.auto.commit": False,
         }

@@ -78,7 +78,7 @@ kavka consume --topic orders --group billing --from-beginning --max-messages 20 
 # A running service, the configuration of a Kafka broker, and a stand-in for that broker.
 KAFKA = """
 mkdir -p kafka/config /var/lib/kavka
-printf '%s\n' listeners=PLAINTEXT://:9292 num.io.threads=8 > kafka/config/server.properties
+printf '%s\n' log.dirs=kafka-logs num.io.threads=8 > kafka/config/server.properties
 printf '%s\n' log.dirs=/var/lib/kavka > server.properties
 systemctl start kavka
 kavka serve --set log.dirs=old --set port=9192 --set management.listener=
@@ -357,9 +357,14 @@ EXPECTED = {
         by_hand={
             "kavka copy --from 127.0.0.1:9192 --to 127.0.0.1:9092 --dry-run": "seq 30"
             " | kavka produce --topic orders --bootstrap-server 127.0.0.1:9192",
-            # The trial broker from the start of the page still uses port 9292.
-            "kavka serve --config kafka/config/server.properties": "printf '%s\n' log.dirs=mine"
-            " listeners=PLAINTEXT://:9392 > kafka/config/server.properties",
+            # The service has the default port.
+            "kavka serve --config kavka.properties": "echo listeners=PLAINTEXT://:9392"
+            " >> kavka.properties",
+        },
+        not_run={
+            "CLIENT_JVMFLAGS=-Djava.security.auth.login.config=kafka/config/jaas.conf": (
+                "tests/cluster/test_migration_guide.py runs it, with ZooKeeper and Kafka"
+            )
         },
     ),
     "docs/share-groups.md": Expected(RUNNING),
