@@ -25,7 +25,7 @@ def reader_with(kafka_file: str, directory: Path) -> Reader:
     (directory / KAFKA_FILE).parent.mkdir(parents=True)
     (directory / KAFKA_FILE).write_text(kafka_file)
     # The console's default port may belong to another test.
-    (directory / ".exported").write_text("export KAVKA_CFG_MANAGEMENT_LISTENER=\n")
+    (directory / ".exported").write_text("export KAVKA_CFG_MANAGEMENT_LISTENER=127.0.0.1:0\n")
     return Reader(directory)
 
 
@@ -90,6 +90,12 @@ class Machine:
     def go_back(self) -> None:
         self.stop_kavka()
         self.start_kafka()
+
+    def pass_point_of_no_return(self) -> None:
+        file = self.reader.directory / "kavka.properties"
+        file.write_text(file.read_text().replace(block("# Only for Kafka 2.3").text, ""))
+        self.stop_kavka()
+        self.start_kavka()
 
 
 @contextlib.contextmanager

@@ -1,6 +1,7 @@
 """The in-place methods of ``docs/migration.md`` and their ways back, with real Kafka brokers."""
 
 import contextlib
+import itertools
 import re
 import socket
 import subprocess
@@ -267,7 +268,7 @@ def test_kafka_3_9_is_replaced_and_returns(zookeeper: ZooKeeper, tmp_path: Path)
 
 
 def await_replication(machines: Sequence[Machine], changed: Machine) -> None:
-    """Wait until the guide's command lists no partition."""
+    """Wait for full ISRs, and assert that the guide's command then prints nothing."""
 
     def is_replicated() -> bool:
         topics = read_metadata(changed.port).topics.values()
@@ -280,7 +281,9 @@ def await_replication(machines: Sequence[Machine], changed: Machine) -> None:
 
 
 @with_kafka
-def test_a_kafka_2_3_cluster_is_taken_over_and_returns(zookeeper: ZooKeeper, tmp_path: Path) -> None:
+def test_a_kafka_2_3_cluster_is_taken_over_and_returns(
+    zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
     settings = {
         **SHARED_PARTITIONS,
         "zookeeper.connect": zookeeper.chroot(),
@@ -298,17 +301,17 @@ def test_a_kafka_2_3_cluster_is_taken_over_and_returns(zookeeper: ZooKeeper, tmp
         applications.work()
         # Each step moves the coordinators to the other machine. So Kafka loads what Kavka has
         # written both in a mixed cluster and at the end.
-        first, second = machines
-        for machine, step in (
-            (first, first.take_over),
-            (second, second.take_over),
-            (first, first.go_back),
-            (second, second.go_back),
-        ):
-            step()
+        for step, machine in itertools.product((Machine.take_over, Machine.go_back), machines):
+            step(machine)
             await_replication(machines, machine)
             assert not applications.try_new_group_protocol()
             applications.work()
+        for_good = (Machine.take_over, Machine.pass_point_of_no_return)
+        for step, machine in itertools.product(for_good, machines):
+            step(machine)
+            await_replication(machines, machine)
+            applications.work()
+        assert applications.try_new_group_protocol()
 
 
 @with_kafka
