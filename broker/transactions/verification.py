@@ -91,8 +91,10 @@ def producer_error(code: ErrorCode, *, knows_abortable: bool, transaction_v2: bo
 class TransactionVerifier:
     """Client that verifies partitions with the local or a remote transaction coordinator.
 
-    ``send_to_broker`` is None if ``inter.broker.protocol.version`` predates verification. In that
-    case, transactions with a remote coordinator are accepted without verification.
+    ``send_to_broker`` is None for a standalone broker. With ``has_fixed_protocol``, a remote
+    coordinator may be a Kafka broker that cannot verify, so its transactions are accepted without
+    verification. It is still asked to add partitions: while the brokers drop the fixed protocol one
+    by one, a producer can take transaction version 2 from another broker, and relies on that.
     """
 
     def __init__(
@@ -101,20 +103,20 @@ class TransactionVerifier:
         metadata: "MetadataCache",
         send_to_broker: "SendToBroker | None" = None,
         *,
-        is_standalone: bool = True,
+        has_fixed_protocol: bool = False,
     ) -> None:
-        self._is_standalone = is_standalone
+        self._has_fixed_protocol = has_fixed_protocol
         self._on_demand = coordinator
         self._metadata = metadata
         self._send_to_broker = send_to_broker
 
     @property
     def can_add(self) -> bool:
-        """Whether this broker can add partitions to a transaction on a producer's behalf.
+        """Whether every coordinator lets this broker add partitions on a producer's behalf.
 
         Transaction version 2 requires this.
         """
-        return self._is_standalone or self._send_to_broker is not None
+        return not self._has_fixed_protocol
 
     @property
     def _coordinator(self) -> "TransactionCoordinator":
@@ -129,7 +131,7 @@ class TransactionVerifier:
     ) -> "TransactionVerifier":
         """Create a broker's verifier. ``peers`` is None for a standalone broker."""
         send_to_broker: SendToBroker | None = None
-        if peers is not None and peers.fixed_versions is None:
+        if peers is not None:
             from kavka.broker.cluster.inter_broker_client import InterBrokerClient
             from kavka.protocol.messages.k24_add_partitions_to_txn import AddPartitionsToTxnResponse
 
@@ -142,7 +144,8 @@ class TransactionVerifier:
                 return await client.send(broker_id, request, AddPartitionsToTxnResponse, _VERSION)
 
             send_to_broker = send
-        return cls(coordinator, metadata, send_to_broker, is_standalone=peers is None)
+        is_fixed = peers is not None and peers.fixed_versions is not None
+        return cls(coordinator, metadata, send_to_broker, has_fixed_protocol=is_fixed)
 
     def verify_now(
         self,
@@ -157,9 +160,9 @@ class TransactionVerifier:
         codes = self._coordinator.verify(transactional_id, identity, partitions)
         if ErrorCode.NOT_COORDINATOR not in codes.values():
             return codes
-        return (
-            None if self._send_to_broker is not None else dict.fromkeys(partitions, ErrorCode.NONE)
-        )
+        if self._send_to_broker is None or self._has_fixed_protocol:
+            return dict.fromkeys(partitions, ErrorCode.NONE)
+        return None
 
     async def verify(
         self,
@@ -266,7 +269,8 @@ class TransactionVerifier:
         add: bool,
         sync: bool,
     ) -> VerificationResults:
-        if self._send_to_broker is None:
+        skips_verification = self._has_fixed_protocol and not add
+        if self._send_to_broker is None or skips_verification:
             return dict.fromkeys(partitions, ErrorCode.NONE)
         index = self._coordinator.partition_of(transactional_id)
         state = self._metadata.partition(TRANSACTION_STATE_TOPIC, index)

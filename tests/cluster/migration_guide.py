@@ -1,6 +1,7 @@
 """A Kafka broker's machine, on which a reader runs the blocks of ``docs/migration.md``."""
 
 import contextlib
+import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -91,11 +92,11 @@ class Machine:
         self.stop_kavka()
         self.start_kafka()
 
-    def pass_point_of_no_return(self) -> None:
+    def restart_without(self, setting: str) -> None:
         file = self.reader.directory / "kavka.properties"
-        file.write_text(file.read_text().replace(block("# Only for Kafka 2.3").text, ""))
+        file.write_text(re.sub(rf"(?m)^{setting}=.*\n", "", file.read_text()))
         self.stop_kavka()
-        self.start_kavka()
+        self.reader.follow(block("kavka serve --config kavka.properties"))
 
 
 @contextlib.contextmanager

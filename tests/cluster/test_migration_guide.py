@@ -14,10 +14,12 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests import java
+from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.metadata import read_metadata
 from tests.cluster.migration_guide import Machine, block, machine_with_kafka, reader_with
 from tests.support.broker_process import free_port, wait_for
 from tests.support.share_dialogue import ShareAdmin
+from tests.support.takeover_content import values
 from tests.support.wire import WireClient
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
@@ -202,7 +204,7 @@ class Applications:
         assert is_refused or done.stdout == "0\n", done
         return not is_refused
 
-    def observe_defaults(self, new_topic: str) -> tuple[list[object], int]:
+    def observe_defaults(self, new_topic: str) -> tuple[list[str], int]:
         """Return the errors for a record from the future, and the new topic's partition count."""
         errors = []
         producer = Producer(self._config)
@@ -211,7 +213,8 @@ class Applications:
             new_topic, "x", timestamp=tomorrow, on_delivery=lambda error, _: errors.append(error)
         )
         assert producer.flush(120) == 0
-        return errors, len(producer.list_topics(new_topic, 60).topics[new_topic].partitions)
+        partitions = producer.list_topics(new_topic, 60).topics[new_topic].partitions
+        return [each.name() for each in filter(None, errors)], len(partitions)
 
 
 @contextlib.contextmanager
@@ -306,12 +309,42 @@ def test_a_kafka_2_3_cluster_is_taken_over_and_returns(
             await_replication(machines, machine)
             assert not applications.try_new_group_protocol()
             applications.work()
-        for_good = (Machine.take_over, Machine.pass_point_of_no_return)
-        for step, machine in itertools.product(for_good, machines):
-            step(machine)
+        for machine in machines:
+            machine.take_over()
             await_replication(machines, machine)
-            applications.work()
+        # The point of no return.
+        for setting in ("compatibility", "inter.broker.protocol.version"):
+            for machine in machines:
+                machine.restart_without(setting)
+                await_replication(machines, machine)
+                applications.work()
         assert applications.try_new_group_protocol()
+
+
+@with_kafka
+@pytest.mark.parametrize("leader", [1, 2])
+def test_transactions_end_while_only_one_broker_has_a_fixed_protocol(
+    zookeeper: ZooKeeper, tmp_path: Path, leader: int
+) -> None:
+    """The producer takes transaction version 2 from broker 1, and uses it with broker 2 too."""
+    factors = {
+        "offsets.topic.replication.factor": "1",
+        "transaction.state.log.replication.factor": "1",
+        "transaction.state.log.min.isr": "1",
+    }
+    cluster = Cluster(zookeeper, tmp_path, 1, factors)
+    cluster.add(2, {"inter.broker.protocol.version": "2.3"})
+    try:
+        cluster.start()
+        names = map("id-{}".format, itertools.count())
+        name = next(each for each in names if cluster.coordinator(each, True).broker_id != leader)
+        cluster.create(name, replica_assignment=[[leader]])
+        line = java.own_command("Transactions", cluster[1].bootstrap, name)
+        done = subprocess.run(line, input="a\nb\nc\n", capture_output=True, text=True, timeout=300)
+        assert done.stdout.split() == ["committed"] * 3, done.stderr
+        wait_for("the commits", lambda: len(values(cluster, name, "read_committed")) == 3, 10)
+    finally:
+        cluster.stop()
 
 
 @with_kafka

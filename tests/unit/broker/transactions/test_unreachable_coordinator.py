@@ -19,7 +19,7 @@ def test_an_unreachable_coordinator_verifies_nothing(tmp_path, monkeypatch, lead
     monkeypatch.setattr(TransactionVerifier, "_coordinator", coordinator)
     metadata = mock.Mock(partition=lambda *_: mock.Mock(leader=leader))
     send = mock.AsyncMock(return_value=None)
-    verifier = TransactionVerifier(mock.Mock(), metadata, send, is_standalone=False)
+    verifier = TransactionVerifier(mock.Mock(), metadata, send)
     partition = mock.Mock(topic_partition=TP, log=PartitionDir(str(tmp_path)).open())
     codes = asyncio.run(verifier.verify("id", ProducerIdentity(7, 0), [partition], add=False))
     error = producer_error(codes[TP], knows_abortable=True, transaction_v2=False)
