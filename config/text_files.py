@@ -9,7 +9,7 @@ import io
 import locale
 import re
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from os import PathLike
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
@@ -181,12 +181,12 @@ class Row(NamedTuple):
     cells: list[str]
 
 
-def rows(text: str) -> Iterator[Row]:
+def rows(text: str, exact: Container[str] = ()) -> Iterator[Row]:
     """Parse a table whose cells are separated by commas, semicolons, tabs or ``|``.
 
     Empty rows are skipped. Spaces around cells are removed, and so are empty cells at the end of a
     row. Use this function for names and numbers, but not for the contents of Kafka records, which
-    it could change. Raises TextError.
+    it could change. A cell that is in ``exact`` keeps its spaces. Raises TextError.
     """
     import csv
 
@@ -197,7 +197,7 @@ def rows(text: str) -> Iterator[Row]:
     line = first = 2 if hint else 1
     try:
         for raw in reader:
-            cells = [cell.strip() for cell in raw]
+            cells = [cell if cell in exact else cell.strip() for cell in raw]
             while cells and not cells[-1]:
                 cells.pop()
             if cells:

@@ -34,7 +34,7 @@ def read_offsets(path: str, groups: Sequence[str]) -> OffsetsByGroup:
     Raises ClickException if the file is invalid, or has no offset for any of the groups.
     """
     try:
-        found = _parse(path, list(rows(read_text(path))), groups)
+        found = _parse(path, list(rows(read_text(path), exact=set(groups))), groups)
     except TextError as error:
         raise click.ClickException(f"Cannot read {path}: {error}") from None
     if not found:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Awaitable, Mapping
 from typing import Final, NamedTuple, TypeVar
+from urllib.parse import unquote
 
 import msgspec
 from starlette.responses import Response
@@ -114,7 +115,7 @@ async def super_users(call: Call) -> list[str]:
 async def submit_user(call: Call) -> Response:
     """Handle the forms of the users page. The field ``do`` selects the action."""
     fields = await call.form()
-    name = fields.get("user", "").strip()
+    name = _user_of(fields)
     try:
         if not name and fields.get("do") != "manager":
             raise Problem(400, "INVALID_REQUEST", tr("Enter a username"), "user")
@@ -150,6 +151,14 @@ async def submit_user(call: Call) -> Response:
     except Exception as failure:
         return await _render_users(call, ListQuery(), form_error(failure))
     return redirect("/access/users", "changed")
+
+
+def _user_of(fields: Mapping[str, str]) -> str:
+    """Return the typed name of a new user, or else the exact name of the chosen row."""
+    if fields.get("do") == "add-user":
+        return fields.get("user", "").strip()
+    # Browsers change the line breaks in a field, so a row also sends its name percent-encoded.
+    return unquote(fields.get("row", "")) or fields.get("user", "")
 
 
 # -- quotas ---------------------------------------------------------------------------------

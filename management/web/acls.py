@@ -14,6 +14,7 @@ from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
 from kavka.management.web.access import attempt, encode, super_users, unknown_action
+from kavka.management.web.forms import chosen_name
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
@@ -68,7 +69,7 @@ async def _render_principal(call: Call, principal: str, error: str = "") -> Resp
 async def submit_principal(call: Call, principal: str) -> Response:
     """Handle the forms of a principal's page."""
     try:
-        return await _change(call, _url_of(principal))
+        return await _change(call, _url_of(principal), access.qualified(principal))
     except Exception as failure:
         return await _render_principal(call, principal, form_error(failure))
 
@@ -99,9 +100,13 @@ def _by_resource(rules: Iterable[Acl]) -> list[list[Acl]]:
     return sorted(rows.values(), key=lambda row: row[0].permission != "DENY")
 
 
-async def _change(call: Call, back: str) -> Response:
-    """Add or remove ACLs, or return the preview or confirmation that comes first."""
+async def _change(call: Call, back: str, own_principal: str = "") -> Response:
+    """Add or remove ACLs, or return the preview or confirmation that comes first.
+
+    ``own_principal`` is the principal whose page has the form.
+    """
     fields = await call.form()
+    fields["principal"] = chosen_name(fields.get("principal", ""), [own_principal])
     match fields.get("do"):
         case "add-rule":
             acl = _acl(fields)
@@ -133,7 +138,7 @@ def _describe(acl: Acl) -> str:
 
 
 async def _add_preset(call: Call, fields: Mapping[str, str], back: str) -> Response:
-    principal = access.qualified(fields.get("principal", "").strip())
+    principal = access.qualified(fields["principal"])
     if not principal:
         raise Problem(400, "INVALID_REQUEST", tr("Enter a username"), "principal")
     names = {key: text for key in (*_PRESET_NAMES, "host") if (text := fields.get(key, "").strip())}
@@ -151,7 +156,7 @@ def _acl(fields: Mapping[str, str]) -> Acl:
     return Acl(
         resource,
         fields.get("name", "").strip() or (CLUSTER if resource == "CLUSTER" else "*"),
-        access.qualified(fields.get("principal", "").strip()),
+        access.qualified(fields["principal"]),
         fields.get("operation", ""),
         fields.get("permission", ""),
         fields.get("host", "").strip() or "*",

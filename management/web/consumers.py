@@ -38,7 +38,7 @@ from kavka.management.http.signature import segment
 from kavka.management.metrics.group_progress import consume_rate
 from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
-from kavka.management.web.forms import INT64_MAX, integer
+from kavka.management.web.forms import INT64_MAX, chosen_name, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.protocol.errors import KafkaError
@@ -77,13 +77,20 @@ async def consumers(call: Call, query: GroupQuery) -> Response:
 async def preview_copy(call: Call) -> Response:
     """Preview a copy of one group's offsets to another group, which need not exist yet."""
     fields = await call.form() | {"how": "group"}
-    group = fields.get("destination", "").strip()
     try:
+        group = await _chosen_group(call, fields.get("destination", ""))
         if not group:
             raise Problem(400, "INVALID_REQUEST", tr("Enter a group"), "destination")
         return await _reset(call, group, fields, confirmed=False)
     except Exception as failure:
         return await _render_list(call, GroupQuery(), form_error(failure))
+
+
+async def _chosen_group(call: Call, text: str) -> str:
+    """Return the group in a field that suggests the existing groups."""
+    if text == text.strip():
+        return text
+    return chosen_name(text, [each.name for each in await list_groups(call.cluster)])
 
 
 async def _render_list(call: Call, query: GroupQuery, error: str = "") -> Response:
@@ -198,7 +205,7 @@ async def submit(call: Call, group: str) -> Response:
 
 async def _reset(call: Call, group: str, fields: dict[str, str], *, confirmed: bool) -> Response:
     topics = _partitions(fields.get("topic", "").strip(), fields.get("partition", "").strip())
-    target = _target(fields)
+    target = _target(fields, await _chosen_group(call, fields.get("source", "")))
     plan = await reset(call, group, OffsetReset(target, topics), dry_run=not confirmed)
     if confirmed:
         return redirect(f"/consumers/{segment(group)}", "reset")
@@ -232,7 +239,7 @@ def _partitions(topic: str, partition: str) -> dict[str, list[int] | None] | Non
     return {topic: [integer(partition, "partition")]}
 
 
-def _target(fields: dict[str, str]) -> Target:
+def _target(fields: dict[str, str], source: str) -> Target:
     how, text = fields.get("how", ""), fields.get("value", "").strip()
     match how:
         case "earliest" | "latest":
@@ -243,7 +250,7 @@ def _target(fields: dict[str, str]) -> Target:
                 raise Problem(400, "INVALID_REQUEST", tr("Enter a time"), "at")
             return Target(how, at)
         case "group":
-            if not (source := fields.get("source", "").strip()):
+            if not source:
                 raise Problem(400, "INVALID_REQUEST", tr("Enter a group"), "source")
             return Target(how, group=source)
         case "offset" | "shift":

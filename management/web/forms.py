@@ -1,7 +1,7 @@
-"""The values of form fields: integers, and amounts with a unit, such as 7 days or 1.5 GiB."""
+"""The values of form fields: names, integers, and amounts with a unit, such as 7 days."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from fractions import Fraction
 from typing import Final, TypeAlias, TypeVar
 
@@ -26,6 +26,24 @@ DURATIONS: Final[Units] = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "
 SIZES: Final[Units] = {"B": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40}
 
 _NUMBER: Final = re.compile(r"-?[0-9]{1,20}(\.[0-9]{1,20})?")
+
+
+def chosen_name(text: str, listed: Collection[str]) -> str:
+    """Return the name in a field that the page can fill with one of ``listed``, or the user types.
+
+    A listed name is exact, even if it ends with a space. A typed name loses its stray spaces.
+    """
+    if text in listed:
+        return text
+    for name in listed:
+        if _without_line_breaks(name) == _without_line_breaks(text):
+            return name
+    return text.strip()
+
+
+def _without_line_breaks(text: str) -> str:
+    """Remove the line breaks, which browsers drop from text fields and change in hidden ones."""
+    return text.replace("\r", "").replace("\n", "")
 
 
 def ungrouped(text: str) -> str:

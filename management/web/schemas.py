@@ -18,6 +18,7 @@ from kavka.management.http.permissions import registry_for
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem, problem_of
+from kavka.management.web.forms import chosen_name
 from kavka.management.web.message_display import highlighted
 from kavka.management.web.page import confirmation_page, page, redirect
 from kavka.runtime.texts import tr
@@ -309,13 +310,14 @@ async def submit(call: Call) -> Response:
     from kavka.client.registry.schema_text import guess_type, parse_references
 
     fields = await call.form()
-    subject, text = (
-        fields.get("subject", "").strip(),
-        fields.get("schema", "").replace("\r\n", "\n"),
-    )
+    subject = fields.get("subject", "")
+    text = fields.get("schema", "").replace("\r\n", "\n")
     normalize, reasons, error = "normalize" in fields, None, ""
     try:
-        references = parse_references(fields.get("references", "").splitlines())
+        lines = fields.get("references", "").splitlines()
+        spaced = await _spaced_subjects(call) if lines or subject != subject.strip() else []
+        subject = chosen_name(subject, spaced)
+        references = parse_references(lines, exact_subjects=spaced)
         definition = Definition(text, fields.get("type") or guess_type(text), references)
         if fields.get("do") == "register":
             auditing.set_action("Console", f"POST /schemas/{segment(subject)}")
@@ -327,3 +329,9 @@ async def submit(call: Call) -> Response:
     except (RegistryFailure, Problem) as failure:
         error = _form_error(failure)
     return page(call, "schema_new", given=fields, reasons=reasons, error=error)
+
+
+async def _spaced_subjects(call: Call) -> list[str]:
+    """Return the subjects whose names begin or end with a space."""
+    registry = await registry_for(call, "viewer")
+    return [each for each in await registry.subjects(deleted=True) if each != each.strip()]

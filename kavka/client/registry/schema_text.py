@@ -2,7 +2,7 @@
 
 import difflib
 import re
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final
 from uuid import UUID
 
@@ -67,8 +67,13 @@ def format_reference(reference: Reference) -> str:
     return f"{reference.name}={reference.subject}:{reference.version}"
 
 
-def parse_references(texts: Iterable[str]) -> tuple[Reference, ...]:
-    """Parse references that are written as ``name=subject:version``. Raises Rejected."""
+def parse_references(
+    texts: Iterable[str], exact_subjects: Container[str] = ()
+) -> tuple[Reference, ...]:
+    """Parse references that are written as ``name=subject:version``. Raises Rejected.
+
+    Spaces around the parts are removed, unless they belong to one of ``exact_subjects``.
+    """
     references = []
     for text in filter(None, map(str.strip, texts)):
         match = _REFERENCE.fullmatch(text) if len(text) <= 2_000 else None
@@ -77,5 +82,6 @@ def parse_references(texts: Iterable[str]) -> tuple[Reference, ...]:
                 tr("Invalid reference %(text)s. Use name=subject:version", text=repr(text[:200]))
             )
         version = -1 if match[3] == "latest" else int(match[3])
-        references.append(Reference(match[1].strip(), match[2].strip(), version))
+        subject = match[2] if match[2] in exact_subjects else match[2].strip()
+        references.append(Reference(match[1].strip(), subject, version))
     return tuple(references)
