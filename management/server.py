@@ -81,6 +81,21 @@ def _in_chunks(application: "ASGIApp") -> "ASGIApp":
     return serve_request
 
 
+def _with_address(application: "ASGIApp") -> "ASGIApp":
+    """Wrap ``application`` to skip requests whose connection has no address.
+
+    That happens if the client resets the connection at once, so nobody reads the response.
+    """
+
+    async def serve_request(scope: "Scope", receive: "Receive", send: "Send") -> None:
+        if scope["client"] is None:
+            await Response(None, 400, {"connection": "close"})(scope, receive, send)
+        else:
+            await application(scope, receive, send)
+
+    return serve_request
+
+
 async def _send_in_chunks(send: "Send", message: "Message") -> None:
     body = message.get("body", b"")
     if len(body) <= _CHUNK_BYTES:
@@ -178,7 +193,7 @@ class Server:
         ``connections_max`` defaults to the console's limit.
         """
         config = Config(
-            _in_chunks(application),
+            _with_address(_in_chunks(application)),
             lifespan="off",
             interface="asgi3",
             ws="none",
@@ -221,9 +236,8 @@ class Server:
         """Wrap ``application`` to reject connections that were accepted under laxer settings."""
 
         async def check(scope: "Scope", receive: "Receive", send: "Send") -> None:
-            client = scope["client"]  # None if it disconnected at once
             is_exposed = self._tls is not None and scope["scheme"] != "https"
-            if client is None or is_exposed or not self._admit(client[0]):
+            if is_exposed or not self._admit(scope["client"][0]):
                 await Response(None, 403, {"connection": "close"})(scope, receive, send)
             else:
                 await application(scope, receive, send)

@@ -254,5 +254,5 @@ delete: Final = _route_decorator("DELETE")
 
 def address_of(request: "Request") -> str:
     """Return the client's IP address, without the IPv4-mapped prefix."""
-    assert request.client is not None
+    assert request.client is not None, "the server skips requests without an address"
     return request.client.host.removeprefix("::ffff:")

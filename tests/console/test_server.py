@@ -4,17 +4,20 @@ import asyncio
 import logging
 import socket
 import ssl
+import struct
 from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import Mock
 
 import h11
 import pytest
+from starlette.requests import Request
 
 from kavka.config.option import ConfigError
 from kavka.management import server as server_module
 from kavka.management.http import guards, libraries
 from kavka.management.http.guards import SecurityMiddleware
+from kavka.management.http.routes import address_of
 from kavka.management.server import Server
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -191,3 +194,26 @@ def test_a_console_on_the_network_warns_of_a_vulnerable_library(
         libraries.warn_of_vulnerabilities([bound])
     lines = [each.args[0] % each.args[1:] for each in log.warning.call_args_list]
     assert any("pip install 'h11>=0.16.0'" in line for line in lines) == warns
+
+
+def test_a_connection_that_is_reset_at_once_logs_no_error(caplog: pytest.LogCaptureFixture) -> None:
+    addresses = []
+
+    async def record_address(scope: Any, receive: Any, send: Any) -> None:
+        addresses.append(address_of(Request(scope)))
+        await application(scope, receive, send)
+
+    async def run() -> None:
+        with socket.create_server(("127.0.0.1", 0)) as listening:
+            with socket.create_connection(listening.getsockname()) as probe:
+                probe.sendall(REQUEST)
+                probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            Server(record_address, None, None).start([listening])
+            reader, writer = await asyncio.open_connection(*listening.getsockname())
+            writer.write(REQUEST)
+            assert (await reader.readline()).startswith(b"HTTP/1.1 200")
+            writer.close()
+
+    asyncio.run(run())
+    assert addresses == ["127.0.0.1"]
+    assert not [each for each in caplog.records if each.levelno >= logging.ERROR]
