@@ -18,7 +18,9 @@ from kavka import __version__
 from kavka.cli.cluster_context import with_context
 from kavka.cli.script_mode import is_script
 from kavka.cli.syntax import grammar, help_pages
+from kavka.cli.terminal import guarded_terminal
 from kavka.config.option import ConfigError
+from kavka.runtime.control_characters import escape_text
 
 _PROGRAM = "kavka"
 _CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
@@ -190,7 +192,7 @@ def execute(
     except KeyboardInterrupt:  # before the broker installed its signal handlers
         return 130
     if message:
-        print(f"{program}: {message}", file=sys.stderr)
+        print(f"{program}: {escape_text(message)}", file=sys.stderr)
     return code
 
 
@@ -210,4 +212,5 @@ def buffer_output() -> None:
 def main() -> NoReturn:
     """Run the command in ``sys.argv`` and exit."""
     buffer_output()
-    sys.exit(execute(sys.argv[1:]))
+    with guarded_terminal():
+        sys.exit(execute(sys.argv[1:]))

@@ -17,16 +17,16 @@ from typing import Final
 import click
 
 from kavka.cli.script_mode import is_script
+from kavka.cli.terminal import unguarded
+from kavka.runtime.control_characters import CONTROL_BUT_LAYOUT, escape_line, escape_text
 
-_CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u202a-\u202e\u2066-\u2069]")
-_CONTROL_BUT_LAYOUT: Final = r"(?![\t\n])" + _CONTROL.pattern
 # Surrogates represent bytes that are not valid UTF-8, which header names can contain.
-_NOT_IN_JSON: Final = _CONTROL_BUT_LAYOUT + r"|[\ud800-\udfff]"
+_NOT_IN_JSON: Final = rf"[{CONTROL_BUT_LAYOUT}\ud800-\udfff]"
 
 
 def sanitize(text: str) -> str:
     """Escape all control characters in a table cell or other single-line text."""
-    return _CONTROL.sub(_escape, text)
+    return escape_line(text)
 
 
 def warn_once(message: str) -> None:
@@ -47,14 +47,9 @@ def _print_once(line: str) -> None:
         click.echo(text, err=True)
 
 
-def _escape(match: re.Match[str]) -> str:
-    return match[0].encode("unicode_escape").decode()
-
-
 def sanitize_bytes(data: bytes) -> str:
     """Decode a key or value for a terminal, escaping control characters except tab and newline."""
-    text = data.decode("utf-8", "backslashreplace")
-    return re.sub(_CONTROL_BUT_LAYOUT, _escape, text)
+    return escape_text(data.decode("utf-8", "backslashreplace"))
 
 
 def shell_words(*words: object) -> str:
@@ -144,14 +139,15 @@ class ProgressLine:
     def update(self, text: str) -> None:
         """Replace the text of the line."""
         if self._shown:
-            sys.stderr.write(f"\r{text.ljust(self._length)}")
+            text = sanitize(text)
+            unguarded(sys.stderr).write(f"\r{text.ljust(self._length)}")
             sys.stderr.flush()
             self._length = len(text)
 
     def end(self) -> None:
         """Clear the line."""
         if self._shown and self._length:
-            sys.stderr.write(f"\r{' ' * self._length}\r")
+            unguarded(sys.stderr).write(f"\r{' ' * self._length}\r")
             sys.stderr.flush()
             self._length = 0
 

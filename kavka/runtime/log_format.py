@@ -5,6 +5,7 @@ import sys
 import time
 from typing import Final, TextIO
 
+from kavka.runtime.control_characters import escape_text
 from kavka.runtime.log_output import QueuedOutput
 from kavka.runtime.loggers import RATE_LIMIT, is_own
 
@@ -47,7 +48,7 @@ class LineFormatter(logging.Formatter):
             message = "".join(map(_shown, message))
         line = f"{clock}.{int(record.msecs):03} {level} {self._mark}{part}: {message}"
         if record.exc_info:
-            line = f"{line}\n{self.formatException(record.exc_info)}"
+            line = f"{line}\n{escape_text(self.formatException(record.exc_info))}"
         return line
 
 

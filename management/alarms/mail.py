@@ -4,6 +4,7 @@ import smtplib
 from base64 import b64encode
 from collections.abc import Sequence
 from contextlib import closing, suppress
+from email.header import Header
 from email.message import EmailMessage
 from email.policy import SMTP
 from email.utils import formatdate, make_msgid
@@ -11,6 +12,7 @@ from typing import Final, NamedTuple
 
 from kavka.management.alarms.channels import Mail
 from kavka.runtime.addresses import split_address
+from kavka.runtime.control_characters import escape_line, escape_text
 from kavka.runtime.texts import tr
 from kavka.runtime.tls_defaults import default_context
 
@@ -41,7 +43,7 @@ class Reply(NamedTuple):
 def compose(target: Mail, subject: str, text: str) -> EmailMessage:
     """Build an email. Raises ValueError."""
     mail = EmailMessage(_POLICY)
-    mail["Subject"] = " ".join(subject.split())[:200]
+    _set_subject(mail, escape_line(" ".join(subject.split()))[:200])
     try:
         mail["From"] = target.sender
         mail["To"] = ", ".join(target.recipients)
@@ -50,8 +52,16 @@ def compose(target: Mail, subject: str, text: str) -> EmailMessage:
         raise ValueError(tr("an email address is malformed")) from None
     mail["Date"] = formatdate(localtime=True)
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies (RFC 3834)
-    mail.set_content(text)
+    mail.set_content(escape_text(text.replace("\r\n", "\n")))
     return mail
+
+
+def _set_subject(mail: EmailMessage, subject: str) -> None:
+    if "=?" in subject:
+        # The library or the reader would decode it as an encoded word (RFC 2047).
+        mail.set_raw("Subject", Header(subject, "utf-8", header_name="Subject").encode())
+    else:
+        mail["Subject"] = subject
 
 
 def submit(

@@ -1,6 +1,7 @@
 """``kavka groups --reset-offsets`` and ``--delete-offsets``."""
 
 import re
+import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
@@ -252,9 +253,11 @@ def _print_plans(plans: "Mapping[str, list[Move]]") -> None:
 def _print_csv(plans: "Mapping[str, list[Move]]") -> None:
     """Print ``topic,partition,offset`` lines, prefixed with the group if there are several."""
     for name, moves in plans.items():
-        prefix = "" if len(plans) == 1 else f"{_csv_value(name)},"
+        shown = sanitize(name) if sys.stdout.isatty() else name
+        prefix = "" if len(plans) == 1 else f"{_csv_value(shown)},"
         for move in moves:
-            click.echo(f"{prefix}{_csv_value(move.topic)},{move.partition},{move.after}")
+            line = f"{prefix}{_csv_value(move.topic)},{move.partition},{move.after}"
+            click.echo(line, color=True)  # or click would remove colour codes from the name
     if is_script():
         click.echo()
 
