@@ -247,7 +247,10 @@ IN_FLIGHT_REQUESTS_MAX: Final = 1_000
 # -- authorization -------------------------------------------------------------------------
 
 ACL_DECISIONS_MAX: Final = 50_000
-"""Entries in the authorizer's cache, at about 250 bytes each. A full cache is cleared."""
+"""Entries in the authorizer's cache, at about 250 bytes each. A full cache is cleared.
+
+An entry with long names counts as several.
+"""
 
 ACL_NODE_BYTES_MAX: Final = 1_000_000
 """Maximum serialized size of the ACLs of one resource pattern. A znode holds 1 MiB."""
@@ -307,6 +310,9 @@ A prefix is the part of a request that comes before the records. The Produce fas
 prefix for each partition that the connection writes to.
 """
 
+PRODUCE_PREFIX_BYTES_MAX: Final = MIB
+"""Maximum total size of those prefixes, each of which repeats the client ID."""
+
 ASSUMED_REFUSALS_MAX: Final = 1_000
 """Maximum producers of a partition that a new leader asks to resend their oldest batch.
 
@@ -347,6 +353,9 @@ CONSOLE_CONNECTIONS_MAX: Final = 64
 
 CONSOLE_BODY_BYTES_MAX: Final = 16 * MIB
 """Maximum size of a request body for the REST API."""
+
+CONSOLE_UNCOLLECTED_FORM_BYTES_MAX: Final = 8 * MIB
+"""Total size of the submitted forms after which the console runs the garbage collector."""
 
 CONSOLE_HEAD_SECONDS_MAX: Final = 15.0
 """Time for which an HTTP connection can stay open without sending a request."""

@@ -38,6 +38,7 @@ from kavka.management.web.page import problem_page
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain, tr
 from kavka.runtime.time_slicing import priority
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Receive, Scope, Send
@@ -151,6 +152,8 @@ def _not_found(app: AppState) -> "ASGIApp":
 
 def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRoute:
     async def endpoint(request: Request) -> Response:
+        if not api:
+            request = Request(request.scope, app.form_memory.counted(request.receive))
         audit = RequestAudit(request)
         with priority(), audited(audit, route):
             response = await handle(request, audit)
@@ -189,6 +192,7 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
                     "UNKNOWN_SERVER_ERROR",
                     tr("Internal error. See the broker's log for details"),
                 )
+            without_frames(error)
             audit.problem = problem
             if api:
                 return problem_response(problem)

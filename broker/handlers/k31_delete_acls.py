@@ -26,6 +26,7 @@ from kavka.protocol.messages.k31_delete_acls import (
     DeleteAclsResponse,
 )
 from kavka.runtime.time_slicing import iterate_in_slices
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -67,7 +68,7 @@ async def handle(
         try:
             return await acls.remove(pattern, entries), None
         except KafkaError as error:
-            return entries, error
+            return entries, without_frames(error)
 
     async for pattern, removal in change_patterns(remove, by_pattern):
         await _report(broker, request, pattern, by_pattern[pattern], removal)

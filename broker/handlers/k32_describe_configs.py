@@ -33,6 +33,7 @@ from kavka.protocol.messages.k32_describe_configs import (
     DescribeConfigsSynonym,
 )
 from kavka.runtime.time_slicing import iterate_results
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -115,7 +116,7 @@ async def _read(
         require_for(broker, request, Operation.DESCRIBE_CONFIGS, kind, resource.resource_name)
         return await _entries(broker, request, kind, resource, is_batch)
     except KafkaError as error:
-        return error
+        return without_frames(error)
 
 
 def _describe(

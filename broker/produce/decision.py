@@ -21,6 +21,7 @@ from kavka.broker.security.authorization import (
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import ATTRIBUTES, TRANSACTIONAL_MASK
 from kavka.protocol.topics import INTERNAL_TOPICS
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
@@ -149,7 +150,7 @@ def _partition_error(
     try:
         partition = write.partition = broker.replicas.partition(write.topic, write.index)
     except KafkaError as error:
-        return error
+        return without_frames(error)
     if topic_id is not None and partition.topic_id != topic_id:
         return KafkaError(ErrorCode.UNKNOWN_TOPIC_ID)  # the topic is being recreated
     return KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)

@@ -6,6 +6,7 @@ from kavka.broker.produce.write import Write
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partitions.partition import ACKS_ALL
 from kavka.replication.partitions.purgatory import DelayedOperation
+from kavka.runtime.tracebacks import without_frames
 
 
 class DelayedProduce(DelayedOperation):
@@ -71,6 +72,6 @@ class DelayedProduce(DelayedOperation):
         self._on_complete()
 
     def _fail(self, write: Write, error: KafkaError) -> None:
-        write.error = error
+        write.error = without_frames(error)
         if self._on_failure is not None:
             self._on_failure(write)

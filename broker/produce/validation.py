@@ -29,6 +29,7 @@ from kavka.protocol.records.budget import RECORD_COST, Budget, OverBudget
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import ValidatedAppend, validate
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
@@ -118,7 +119,7 @@ async def _validate_in_thread(
             validated = validate(write.records, rules, now_ms, version, trusted)
         except KafkaError as error:
             trusted = _trust_after(trusted, error)
-            return _without_frames(error)
+            return without_frames(error)  # they keep the decompressed records
         trusted = _trust_after(trusted, validated)
         return validated
 
@@ -126,12 +127,6 @@ async def _validate_in_thread(
     outcomes = await share_trips(broker.conversions.run, jobs, broker.clock.monotonic)
     for write, outcome in zip(writes, outcomes, strict=True):
         _store(connection, write, outcome)
-
-
-def _without_frames(error: KafkaError) -> KafkaError:
-    """Return ``error`` without its tracebacks, which keep the decompressed records in memory."""
-    error.__cause__ = error.__context__ = None
-    return error.with_traceback(None)
 
 
 def _trust_after(trusted: int, outcome: ValidatedAppend | KafkaError) -> int:

@@ -14,6 +14,7 @@ from kavka.protocol.records.batch import BatchHeader, HeaderFields, named_header
 from kavka.protocol.records.record_checks import RecordsRejected
 from kavka.protocol.records.validate import NotAllowedInVersion, error_code_for_version
 from kavka.replication.partitions.partition import Partition
+from kavka.runtime.tracebacks import without_frames
 from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
@@ -109,7 +110,7 @@ class Write:
         that offset to tell whether its earlier records were deleted by retention or were lost
         (KIP-360).
         """
-        self.error = error
+        self.error = without_frames(error)
         if error.code not in _WITHOUT_LOG_START and not isinstance(error, NotAllowedInVersion):
             self.log_start_offset = self.partition.log.log_start_offset
 

@@ -35,6 +35,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.headers import API_VERSIONS, CONTROLLED_SHUTDOWN, PRODUCE
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.protocol.schema import NEWEST
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from types import ModuleType
@@ -607,12 +608,12 @@ class Dispatcher:
         connection.
         """
         if isinstance(error, KafkaError) and route.error_response and request.message is not None:
-            response = route.error_response(error.code, request.message)
+            response = route.error_response(without_frames(error).code, request.message)
             return self._encode(request, response)
         route.counter.errors += 1
         name = f"{route.name} v{request.version}"
         if isinstance(error, MalformedFrame | Disconnect):
-            raise type(error)(f"{name}: {error}") from error
+            raise type(error)(f"{name}: {error}") from without_frames(error)
         raise RequestFailed(f"{name} failed") from error
 
     def _unsupported_api_versions(self, correlation_id: int) -> bytes:

@@ -16,6 +16,7 @@ from kavka.replication.store.base import StoreError
 from kavka.replication.store.sizes import CONCURRENT_CHANGES
 from kavka.replication.znodes import desanitize, sanitize
 from kavka.runtime.time_slicing import iterate_in_slices, iterate_results
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.replication.controller.override_store import OverrideStore
@@ -144,7 +145,7 @@ async def alter(
             async with store_timeout():
                 await _alter_one(store, user, by_user[user], before_write)
         except KafkaError as error:
-            return error
+            return without_frames(error)
         except StoreError as error:
             return store_failure(error)
         return None

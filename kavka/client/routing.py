@@ -33,6 +33,7 @@ from kavka.protocol.messages.k10_find_coordinator import (
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.backoff import backoff
 from kavka.runtime.texts import tr
+from kavka.runtime.tracebacks import without_frames
 from kavka.wire_client import BrokerUnavailable
 
 K = TypeVar("K")
@@ -154,7 +155,7 @@ async def _send_catching(send: Send[K, V], node: int, keys: list[K]) -> Mapping[
     except BrokerUnavailable as error:
         result = KafkaError(ErrorCode.NETWORK_EXCEPTION, str(error))
     except KafkaError as error:
-        result = error
+        result = without_frames(error)
         if error.code is ErrorCode.BROKER_NOT_AVAILABLE:  # retriable: another broker will take over
             result = KafkaError(ErrorCode.NETWORK_EXCEPTION, str(error))
     return dict.fromkeys(keys, result)

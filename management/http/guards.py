@@ -17,6 +17,7 @@ from kavka.management.problems import Problem, problem_response
 from kavka.runtime.addresses import split_port
 from kavka.runtime.host_name import full_host_name
 from kavka.runtime.texts import tr
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -101,7 +102,7 @@ class SecurityMiddleware:
         except Problem as problem:
             if started:
                 raise
-            await self._error_response(problem)(scope, receive, send_guarded)
+            await self._error_response(without_frames(problem))(scope, receive, send_guarded)
 
     def _check(self, method: str, headers: dict[bytes, bytes]) -> None:
         host = headers.get(b"host", b"").decode("latin-1")

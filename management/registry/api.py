@@ -13,6 +13,7 @@ from kavka.management.registry.service import Registry
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain
+from kavka.runtime.tracebacks import without_frames
 from kavka.schemas.errors import show
 from kavka.wire_client import BrokerUnavailable
 
@@ -93,8 +94,10 @@ async def respond(
         with call.doubting_absence():
             result = await handler(call, *arguments)
     except RegistryError as error:
+        without_frames(error)
         return error_reply(error.code.status, error.code, error.message)
     except (KafkaError, BrokerUnavailable) as error:
+        without_frames(error)
         return error_reply(500, Code.STORE_FAILED, f"The broker is unavailable: {error}")
     except Exception:  # clients expect the registry's error format even for a bug
         log.exception("Schema registry request failed method=%s", method)

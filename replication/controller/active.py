@@ -50,6 +50,7 @@ from kavka.replication.znodes import BadNode, Registration, StateNode
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import gather_in_batches, iterate_in_slices, map_in_batches
+from kavka.runtime.tracebacks import without_frames
 
 logger = get_logger("kavka.controller")
 
@@ -253,7 +254,7 @@ class ActiveController:
                 try:
                     choice = decision(tp, partition)
                 except KafkaError as error:
-                    outcomes[tp] = error
+                    outcomes[tp] = without_frames(error)
                 if choice is not None:
                     state = _next_state(partition, choice, minimum_of[tp.topic], self.epoch)
                     if partition.state is None:

@@ -61,6 +61,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
 from kavka.runtime.supervision import start_essential
 from kavka.runtime.time_slicing import iterate_timed
+from kavka.runtime.tracebacks import without_frames
 
 logger = get_logger("kavka.controller")
 
@@ -390,7 +391,7 @@ class Controller:
         try:
             brokers = await _from_store(self._admin.candidates(self._shutting_down()), timeout_ms)
         except KafkaError as error:
-            return [CreatedTopic(topic.name, error) for topic in topics]
+            return [CreatedTopic(topic.name, without_frames(error)) for topic in topics]
         missing_keys = await self._admin.missing_keys(topics)
         async for topic in iterate_timed(topics, self._clock.monotonic):
             try:
@@ -402,7 +403,7 @@ class Controller:
                 if permit is not None and not validate_only:
                     plan.check_quota(permit)
             except KafkaError as error:
-                results[topic.name] = CreatedTopic(topic.name, error)
+                results[topic.name] = CreatedTopic(topic.name, without_frames(error))
             else:
                 results[topic.name] = plan.created()
                 planned.append(plan)
@@ -646,7 +647,7 @@ async def _write_outcomes(
     try:
         return await _from_store(writing, timeout_ms)
     except KafkaError as error:
-        return dict.fromkeys(names, error)
+        return dict.fromkeys(names, without_frames(error))
 
 
 def _not_controller() -> KafkaError:

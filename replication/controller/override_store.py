@@ -44,6 +44,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_in_slices, map_in_batches
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.replication.store.monitor import StoreMonitor
@@ -290,7 +291,8 @@ class OverrideStore:
         path = znodes.config_path(entity_type, name)
         try:
             data, stat = await self._store.get(path)
-        except NoNode:
+        except NoNode as absence:
+            without_frames(absence)  # clients can ask for any name
             return {}, None
         try:
             return znodes.decode_config(path, data), stat

@@ -27,6 +27,7 @@ from kavka.replication.membership import known_brokers
 from kavka.replication.store.base import WatchEvent
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import iterate_in_slices, map_in_batches
+from kavka.runtime.tracebacks import without_frames
 
 logger = get_logger("kavka.controller")
 
@@ -101,7 +102,7 @@ class ReassignmentManager:
                 try:
                     target = self._checked(tp, targets[tp], known, keep_factor)
                 except KafkaError as error:
-                    outcomes[tp] = error
+                    outcomes[tp] = without_frames(error)
                     continue
                 partition = self._cluster.get(tp)
                 if partition.being_reassigned or tuple(target) != partition.replicas:

@@ -40,6 +40,7 @@ from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC
 from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.time_slicing import iterate_timed
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
@@ -208,7 +209,7 @@ class ShareCoordinator:
                 _check_state_epoch(known, request.state_epoch)
             self._check_partition(key)
         except KafkaError as error:
-            respond(error)
+            respond(without_frames(error))
             return
         is_first = request.start_offset == UNKNOWN
         if known is not None and is_first and known.state_epoch == request.state_epoch:
@@ -230,7 +231,7 @@ class ShareCoordinator:
             _check_leader_epoch(stored, request.leader_epoch)
             self._check_partition(key)
         except KafkaError as error:
-            respond(error)
+            respond(without_frames(error))
             return
         state = stored.state(stored.batches)
         if request.leader_epoch in (UNKNOWN, stored.leader_epoch):
@@ -249,7 +250,7 @@ class ShareCoordinator:
             self._check_partition(key)
             _check_batches(stored, update)
         except KafkaError as error:
-            respond(error)
+            respond(without_frames(error))
             return
         _, leader_epoch, start_offset, completed, batches = update
         if start_offset != UNKNOWN and start_offset < stored.start_offset:
@@ -268,7 +269,7 @@ class ShareCoordinator:
             owned = self._owner(key)
             self._check_partition(key)
         except KafkaError as error:
-            respond(error)
+            respond(without_frames(error))
             return
         stored = owned.states.get(key)
         summary = NOT_INITIALIZED if stored is None else stored.state()
@@ -282,7 +283,7 @@ class ShareCoordinator:
             if stored is None:
                 self._check_partition(key)
         except KafkaError as error:
-            respond(error)
+            respond(without_frames(error))
             return
         if stored is None:
             self._respond_when_replicated(owned, None, respond)
