@@ -15,7 +15,7 @@ still counts as loading. After any other error, only an election or a repair sta
 import logging
 from collections import deque
 from collections.abc import Callable, Iterator
-from functools import lru_cache, partial
+from functools import partial
 from struct import unpack
 from typing import Final, Generic, TypeVar
 
@@ -25,6 +25,7 @@ from kavka.broker.coordination.state_log import StateLog, StateLogSlice
 from kavka.broker.coordination.timers import CallLater, Offload
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.clock import Clock
+from kavka.runtime.name_cache import name_cache
 
 STEP_BYTES: Final = 256 * 1024  # read in one step
 STEP_RECORDS: Final = 1_000  # decoded in one step
@@ -39,7 +40,7 @@ def string_hash(text: str) -> int:
     return value - (1 << 32) if value & 0x80000000 else value
 
 
-@lru_cache(maxsize=1_024)
+@name_cache(1_024)
 def partition_for(key: str, partitions: int) -> int:
     """Return the partition of an internal topic that a group id or transactional id maps to."""
     value = string_hash(key)

@@ -28,6 +28,7 @@ from kavka.broker.groups.consumer.messages import (
 from kavka.broker.groups.consumer.state import SetCurrent, SetGroup, UpdateBuilder, current_of
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.leaving import confirming_absence
+from kavka.broker.groups.member_budget import Names
 from kavka.broker.groups.model import GroupImage, GroupState, LeavingMember
 from kavka.broker.groups.protocol_migration import should_downgrade, to_classic, to_consumer
 from kavka.broker.groups.rebalance_history import RebalanceEvent
@@ -47,7 +48,7 @@ _BYTES_PER_COST: Final = 10  # of encoded records
 class ConsumerGroupManager:
     """The handler of requests to the consumer groups in ``registry``, which writes their records.
 
-    ``admits_member`` returns whether the memory budget allows another member with the given topics.
+    ``admits_member`` returns whether the memory budget allows a member with given topics and names.
     ``run`` carries out the responses and writes that a classic group produces during a protocol
     migration. ``queue`` runs the heartbeats of large groups in turn, so that one heartbeat does not
     void the assignment that another is computing.
@@ -60,7 +61,7 @@ class ConsumerGroupManager:
         settings: ConsumerGroupSettings,
         topics: TopicSource,
         new_member_id: Callable[[], str],
-        admits_member: Callable[[Iterable[str]], bool],
+        admits_member: Callable[[Iterable[str], Names], bool],
         run: Callable[[ClassicGroup, list[GroupEffect]], None],
         queue: WorkQueue,
     ) -> None:
@@ -146,7 +147,8 @@ class ConsumerGroupManager:
             raise KafkaError(error)
         if not beat.member_id and beat.epoch == JOIN_EPOCH:
             beat = beat._replace(member_id=self._new_member_id())
-        if self._may_grow(group_id, beat) and not self._admits_member(beat.topics or ()):
+        names = group_id, beat.member_id, beat.client_id, beat.rack_id, beat.instance_id, beat.regex
+        if self._may_grow(group_id, beat) and not self._admits_member(beat.topics or (), names):
             raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         return beat
 

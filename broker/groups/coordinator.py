@@ -33,7 +33,7 @@ from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.topics import MetadataTopics, NoTopics, TopicSource
 from kavka.broker.groups.consumer_manager import ConsumerGroupManager
 from kavka.broker.groups.loading import AnyGroup, GroupPartition, GroupReplay
-from kavka.broker.groups.member_budget import MemberBudget
+from kavka.broker.groups.member_budget import MemberBudget, Names
 from kavka.broker.groups.model import (
     UNKNOWN_MEMBER_ID,
     GroupDescription,
@@ -337,7 +337,8 @@ class GroupCoordinator:
             error = ErrorCode.INVALID_SESSION_TIMEOUT
         if error is ErrorCode.NONE and not _can_be_stored(join):
             error = ErrorCode.INVALID_REQUEST
-        if error is ErrorCode.NONE and not self._budget.admits(join, self._clock.monotonic()):
+        now = self._clock.monotonic()
+        if error is ErrorCode.NONE and not self._budget.admits(group_id, join, now):
             log.warning(
                 "Member rejected: memory limit for group members reached group=%.128s "
                 "client=%.128s host=%s bytes=%d",
@@ -471,9 +472,9 @@ class GroupCoordinator:
             self.run(group, group.rebalance(self.registry.now(), reason, None))
         return error
 
-    def admits_member(self, topics: Iterable[str]) -> bool:
-        """Return whether the memory budget allows another member that subscribes to ``topics``."""
-        return self._budget.admits_consumer(topics, self._clock.monotonic())
+    def admits_member(self, topics: Iterable[str], names: Names = ()) -> bool:
+        """Return whether the memory budget allows another member with these topics and names."""
+        return self._budget.admits_consumer(topics, names, self._clock.monotonic())
 
     # -- describing and listing -------------------------------------------------------------
 

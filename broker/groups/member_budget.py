@@ -5,18 +5,22 @@ joining member is added to a running total. Nothing is subtracted when a member 
 total is recomputed from the groups when it reaches the limit, at most once per second.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.groups.classic.group import ClassicGroup
+from kavka.broker.groups.consumer.member import ConsumerMember
 from kavka.broker.groups.loading import AnyGroup
 from kavka.broker.groups.model import JoinParams
+from kavka.runtime.name_cache import is_long
 
 if TYPE_CHECKING:
     from kavka.broker.groups.share.group import ShareGroup
 
 _BYTES_PER_MEMBER: Final = 2_000  # overhead of a member and its group, excluding the subscription
 _RECOUNT_SECONDS: Final = 1.0
+
+Names = Iterable[str | None]
 
 
 class MemberBudget:
@@ -31,13 +35,15 @@ class MemberBudget:
         self._held = 0  # upper bound, because departures are not subtracted
         self._recount_at = 0.0
 
-    def admits(self, join: JoinParams, now: float) -> bool:
+    def admits(self, group_id: str, join: JoinParams, now: float) -> bool:
         """Count a joining classic member against the memory limit; return False if rejected."""
-        return self._admits_bytes(_size(join.protocols), now)
+        member_id = join.instance_id or join.client_id  # it begins with that
+        names = group_id, member_id, join.client_id, join.instance_id
+        return self._admits_bytes(_size(join.protocols) + _size_of_names(names), now)
 
-    def admits_consumer(self, topics: Iterable[str], now: float) -> bool:
+    def admits_consumer(self, topics: Iterable[str], names: Names, now: float) -> bool:
         """Count a consumer or share group member against the memory limit; False if rejected."""
-        return self._admits_bytes(_size_of_topics(topics), now)
+        return self._admits_bytes(_size_of_topics(topics) + _size_of_names(names), now)
 
     def _admits_bytes(self, size: int, now: float) -> bool:
         if self._held + size > self._limit and now >= self._recount_at:
@@ -51,6 +57,7 @@ class MemberBudget:
     def _count(self) -> int:
         total = 0
         for group in self._groups():
+            total += _size_of_names(_names_in(group))
             if not isinstance(group, ClassicGroup):
                 members = group.data.members.values()
                 total += sum(_size_of_topics(member.topics) for member in members)
@@ -60,6 +67,28 @@ class MemberBudget:
                 _size(member.protocols) + len(member.assignment) for member in group.members
             )
         return total
+
+
+def _names_in(group: "AnyGroup | ShareGroup") -> Iterator[str | None]:
+    """Yield the names that the clients of a group have chosen."""
+    if isinstance(group, ClassicGroup):
+        if group.members or group.members.pending:
+            yield group.group_id
+        yield from group.members.pending
+        for classic in group.members:
+            yield from (classic.member_id, classic.client_id, classic.instance_id)
+        return
+    if group.data.members:
+        yield group.group_id
+    for member in group.data.members.values():
+        yield from (member.member_id, member.client_id, member.rack_id)
+        if isinstance(member, ConsumerMember):
+            yield from (member.instance_id, member.regex)
+
+
+def _size_of_names(names: Names) -> int:
+    """Return the size of the long names. The others are part of a member's overhead."""
+    return sum(len(name) for name in names if name and is_long(name))
 
 
 def _size_of_topics(topics: Iterable[str]) -> int:

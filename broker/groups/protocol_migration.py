@@ -36,6 +36,7 @@ from kavka.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from kavka.protocol.records import consumer_protocol as embedded_protocol
 from kavka.protocol.records.consumer_protocol import CONSUMER_PROTOCOL
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.name_cache import short_key
 
 log = get_logger("kavka.groups")
 
@@ -123,7 +124,7 @@ def _upgrade_error(group: ClassicGroup, problem: str) -> KafkaError:
         "Upgrade to the consumer protocol was rejected because %s group=%s",
         problem,
         group.group_id,
-        extra={"source": group.group_id},
+        extra={"source": short_key(group.group_id)},
     )
     return KafkaError(
         ErrorCode.GROUP_ID_NOT_FOUND,

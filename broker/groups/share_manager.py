@@ -9,6 +9,7 @@ from kavka.broker.groups.consumer.messages import HeartbeatOutcome
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.leaving import confirming_absence
 from kavka.broker.groups.loading import GroupPartition
+from kavka.broker.groups.member_budget import Names
 from kavka.broker.groups.registry import GroupRegistry
 from kavka.broker.groups.share.group import ShareGroup, ShareHeartbeat, ShareTimeouts
 from kavka.broker.groups.share.state import ShareGroupData
@@ -35,7 +36,7 @@ class ShareServices(NamedTuple):
 class ShareGroupManager:
     """The handler of heartbeats, session timeouts and deletion for share groups.
 
-    ``admits_member`` returns whether the memory budget allows another member with the given topics.
+    ``admits_member`` returns whether the memory budget allows a member with given topics and names.
     """
 
     def __init__(
@@ -43,7 +44,7 @@ class ShareGroupManager:
         registry: GroupRegistry,
         journal: Journal,
         topics: TopicSource,
-        admits_member: Callable[[Iterable[str]], bool],
+        admits_member: Callable[[Iterable[str], Names], bool],
         services: ShareServices,
     ) -> None:
         self._registry = registry
@@ -123,7 +124,8 @@ class ShareGroupManager:
         member = group.data.members.get(beat.member_id)
         if beat.topics and beat.epoch != LEAVE_EPOCH:
             grows = joins if member is None else not beat.topics <= member.topics
-            if grows and not self._admits_member(beat.topics):
+            names = group_id, beat.member_id, beat.client_id, beat.rack_id
+            if grows and not self._admits_member(beat.topics, names):
                 raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
         return group
 

@@ -27,7 +27,11 @@ from kavka.broker.produce.transactions import is_verified
 from kavka.broker.produce.write import NO_RECORDS, ProduceServices, Write
 from kavka.broker.requests.deferred import park
 from kavka.broker.requests.request import THROTTLE_EXEMPT, Pending, Request
-from kavka.config.limits import PRODUCE_PREFIXES_MAX, PRODUCE_REQUESTS_PER_APPEND_MAX
+from kavka.config.limits import (
+    PRODUCE_PREFIX_BYTES_MAX,
+    PRODUCE_PREFIXES_MAX,
+    PRODUCE_REQUESTS_PER_APPEND_MAX,
+)
 from kavka.protocol import codec, headers
 from kavka.protocol.errors import KafkaError, MalformedFrame
 from kavka.protocol.headers import PRODUCE
@@ -269,7 +273,8 @@ class ProduceFastPath:
             prefix = self._prefix_for(partition)
             # If the prefix is already cached, the Partition object has been replaced. Other cached
             # partitions may have been replaced too, so start over.
-            if prefix in self._targets or len(self._targets) >= PRODUCE_PREFIXES_MAX:
+            most = min(PRODUCE_PREFIXES_MAX, PRODUCE_PREFIX_BYTES_MAX // len(prefix))
+            if prefix in self._targets or len(self._targets) >= most:
                 self._targets.clear()
                 self._targets_by_partition.clear()
             target = _Target(self._version, prefix, partition)

@@ -6,6 +6,7 @@ from typing import Final, Generic
 from kavka.broker.quotas.entities import ClientEntity, candidates
 from kavka.broker.quotas.usage import C, QuotaUsage, QuotaWindow, UsageTable
 from kavka.replication.znodes import sanitize
+from kavka.runtime.name_cache import NameCache, short_key
 
 _CLIENTS_CACHED_MAX: Final = 10_000
 
@@ -37,7 +38,7 @@ class ClientQuota(Generic[C]):
         self._default = limit_by_default
         self._usage: UsageTable[ClientEntity, C] = UsageTable(make, window)
         self._generation = 0
-        self._meters: dict[tuple[str, str], Meter[C] | None] = {}
+        self._meters: NameCache[tuple[str, str], Meter[C] | None] = NameCache(_CLIENTS_CACHED_MAX)
 
     @property
     def has_limits(self) -> bool:
@@ -66,18 +67,21 @@ class ClientQuota(Generic[C]):
 
     def _find(self, principal: str, client_id: str, now: float) -> Meter[C] | None:
         meter = self._resolve(sanitize(principal.partition(":")[2]), sanitize(client_id), now)
-        if self._usage.generation != self._generation or len(self._meters) >= _CLIENTS_CACHED_MAX:
+        if self._usage.generation != self._generation:
             self._generation = self._usage.generation
             self._meters.clear()
-        self._meters[principal, client_id] = meter
-        return meter
+        return self._meters.remember((principal, client_id), meter)
 
     def _resolve(self, user: str, client_id: str, now: float) -> Meter[C] | None:
         pairs = candidates(user, client_id)
         for entity, key in pairs:
             limit = self.limits.get(entity)
             if limit is not None:
-                return Meter(self._usage.find(key, now), limit)
+                return Meter(self._usage_of(key, now), limit)
         if self._default is None:
             return None
-        return Meter(self._usage.find(pairs[-1][1], now), self._default)
+        return Meter(self._usage_of(pairs[-1][1], now), self._default)
+
+    def _usage_of(self, entity: ClientEntity, now: float) -> QuotaUsage[C]:
+        key = ClientEntity(short_key(entity.user), short_key(entity.client_id))
+        return self._usage.find(key, now)

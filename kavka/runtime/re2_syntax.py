@@ -7,10 +7,11 @@ expression is parsed into a tree, whose leaves are written in the library's synt
 import re
 import sys
 from dataclasses import dataclass, field
-from functools import lru_cache
 from typing import Final
 
 import regex
+
+from kavka.runtime.name_cache import name_cache
 
 _MAX_LENGTH: Final = 32_767  # maximum length of a protocol string
 _MAX_REPEAT: Final = 1_000  # RE2's limit, also for the product of nested repeats
@@ -124,12 +125,12 @@ def _literal(code: int) -> str:
     return chr(code) if chr(code).isalnum() else rf"\U{code:08x}"
 
 
-@lru_cache(maxsize=512)
+@name_cache(512)
 def _unicode_class(name: str) -> str:
     is_script = len(name) > 2 and name != "Any"
     source = rf"\p{{{'Script=' if is_script else ''}{name}}}"
     try:
-        regex.compile(source)
+        regex.compile(source, cache_pattern=False)
     except regex.error:
         raise ValueError("unknown Unicode class") from None
     return source

@@ -25,6 +25,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
 )
 from kavka.protocol.sasl.client import PlainClient
 from kavka.runtime.backoff import backoff
+from kavka.runtime.name_cache import short_key
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -70,13 +71,13 @@ class LoginThrottle:
     def wait(self, name: str, address: str) -> float:
         """Return the seconds until the next attempt is allowed."""
         return max(
-            self._wait((name, address), _FREE_ATTEMPTS),
+            self._wait((short_key(name), address), _FREE_ATTEMPTS),
             self._wait((None, address), _FREE_ATTEMPTS_PER_ADDRESS),
         )
 
     def record_failure(self, name: str, address: str) -> None:
         """Record a failed attempt."""
-        for client in ((name, address), (None, address)):
+        for client in ((short_key(name), address), (None, address)):
             count, _ = self._current(client)
             self._failures.pop(client, None)
             self._failures[client] = count + 1, self._now()
@@ -88,7 +89,7 @@ class LoginThrottle:
 
         The address also has a failure count across all usernames, which is not reset.
         """
-        self._failures.pop((name, address), None)
+        self._failures.pop((short_key(name), address), None)
 
     def _wait(self, client: _Client, free: int) -> float:
         count, last = self._current(client)

@@ -33,6 +33,7 @@ from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.name_cache import is_long
 
 log = get_logger("kavka.management")
 
@@ -270,6 +271,8 @@ class History:
         since, until = max(since, now - STEPS[step]), min(until, now + step)
         series = metric, key
         with self._lock:
+            if series not in self._ids and any(map(is_long, key)):  # a query can name anything
+                return step, _gaps(step, since, until)
             # Even without room in the table, so that the next minute records the series.
             self._viewed_at.pop(series, None)
             self._viewed_at[series] = now
@@ -278,7 +281,7 @@ class History:
             series_id = self._ids.get(series)
             if series_id is None:
                 if len(self._ids) >= 2 * SERIES_MAX:
-                    return step, [(at, None) for at in range(since - since % step, until, step)]
+                    return step, _gaps(step, since, until)
                 series_id = self._ids[series] = self._new(series)
             self._db.execute(
                 "UPDATE series SET looked = ? WHERE id = ? AND abs(looked - ?) > ?",
@@ -304,3 +307,8 @@ class History:
             (at, None if math.isnan(value) else value)
             for at, value in zip(times, merged, strict=True)
         ]
+
+
+def _gaps(step: int, since: int, until: int) -> list[Point]:
+    """Return the points of a series that is not recorded."""
+    return [(at, None) for at in range(since - since % step, until, step)]

@@ -14,6 +14,7 @@ from kavka.management.metrics.history import Point
 from kavka.management.metrics.names import GROUP_TOPIC
 from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
+from kavka.runtime.name_cache import is_long
 
 STEP: Final = 10
 SECONDS: Final = 900
@@ -84,8 +85,9 @@ class RecentHistory:
         recently viewed, which gives it priority when not all series can be kept.
         """
         series = metric, key
-        self._viewed_at.pop(series, None)
-        self._viewed_at[series] = now
+        if series in self._rings or not any(map(is_long, key)):  # a query can name anything
+            self._viewed_at.pop(series, None)
+            self._viewed_at[series] = now
         if len(self._viewed_at) > SERIES_MAX:
             del self._viewed_at[next(iter(self._viewed_at))]
         ring = self._rings.get(series, _UNKNOWN)

@@ -1,11 +1,7 @@
 """Writer for the Prometheus text exposition format."""
 
 from collections.abc import Iterable
-from functools import lru_cache
 from itertools import chain
-from typing import Final
-
-_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
 Labels = tuple[str, ...]
 Rows = Iterable[tuple[Labels, float]]
@@ -48,9 +44,8 @@ class PrometheusWriter:
         return "\n".join(chain(*self._families.values(), [""]))
 
 
-@lru_cache(maxsize=1 << 16)  # the same label values recur in every scrape
 def _escaped(text: str) -> str:
-    return text.translate(_ESCAPES)
+    return text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
 
 
 def _number(value: float) -> str:

@@ -36,7 +36,8 @@ _SMALL_CHARACTERS: Final = 32 << 10
 _SCHEMA_CACHE_CHARACTERS: Final = 8 << 20  # of schema text; a parsed schema is several times larger
 _SCHEMA_OVERHEAD: Final = 2_000
 _FINGERPRINTS_MAX: Final = 50_000
-_VERDICTS_MAX: Final = 20_000  # cache weight: 1 per comparison, plus 10 per incompatibility
+_VERDICTS_MAX: Final = 20_000  # cache weight: 1 per comparison, plus 10 or more per incompatibility
+_REASON_CHARACTERS_PER_WEIGHT: Final = 256  # a reason can quote a schema's long names
 
 
 class Parsed(NamedTuple):
@@ -189,7 +190,8 @@ class Parser:
                 partial(check_compatibility, level, new.schema, versions),
                 max(new.size, parsed.size),
             )
-            self._verdicts.put(key, reasons, 1 + 10 * len(reasons))
+            weight = sum(10 + len(each) // _REASON_CHARACTERS_PER_WEIGHT for each in reasons)
+            self._verdicts.put(key, reasons, 1 + weight)
         return reasons
 
     async def _parse(self, node: _Node, strict: bool, done: dict[bytes, Schema]) -> Parsed:

@@ -3,6 +3,7 @@
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime.name_cache import short_key
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
@@ -30,10 +31,11 @@ class RegexCache:
         """Return the topics whose whole name matches. Raises INVALID_REGULAR_EXPRESSION."""
         if self._version != self._metadata.version:
             self._read_names()
-        matches = self._matches.pop(regex, None) or _Matches()
+        key = short_key(regex)
+        matches = self._matches.pop(key, None) or _Matches()
         if matches.version != self._version:
             matches = self._update(regex, matches if matches.problem is None else _Matches())
-        self._matches[regex] = matches
+        self._matches[key] = matches
         if len(self._matches) > _REGEXES_MAX:
             del self._matches[next(iter(self._matches))]
         if matches.problem is not None:

@@ -11,6 +11,7 @@ from kavka.broker.security.acl.decision import decide, decide_any
 from kavka.broker.security.acl.model import Operation, Resource
 from kavka.broker.security.acl.table import AclTable, bare_host
 from kavka.config.limits import ACL_DECISIONS_MAX
+from kavka.runtime.name_cache import NameCache
 
 if TYPE_CHECKING:
     from kavka.broker.security.acl.store import AclStore
@@ -54,8 +55,8 @@ class Authorizer:
         self._super_users = super_users
         self.by_listener = dict(by_listener or {})
         self._table = AclTable() if acls is None else acls.table
-        self._decisions: dict[_DecisionKey, bool] = {}
-        self._some_decisions: dict[_TypeDecisionKey, bool] = {}
+        self._decisions: NameCache[_DecisionKey, bool] = NameCache(ACL_DECISIONS_MAX)
+        self._some_decisions: NameCache[_TypeDecisionKey, bool] = NameCache(ACL_DECISIONS_MAX)
         if acls is not None:
             acls.on_change = self.forget_decisions
 
@@ -69,9 +70,7 @@ class Authorizer:
         key = (principal, host, operation, resource, name)
         decision = self._decisions.get(key)
         if decision is None:
-            if len(self._decisions) >= ACL_DECISIONS_MAX:
-                self._decisions.clear()
-            decision = self._decisions[key] = self._decide(*key)
+            decision = self._decisions.remember(key, self._decide(*key))
         return decision
 
     def allowed_some(
@@ -81,9 +80,7 @@ class Authorizer:
         key = (principal, host, operation, resource)
         decision = self._some_decisions.get(key)
         if decision is None:
-            if len(self._some_decisions) >= ACL_DECISIONS_MAX:
-                self._some_decisions.clear()
-            decision = self._some_decisions[key] = self._decide_some(*key)
+            decision = self._some_decisions.remember(key, self._decide_some(*key))
         return decision
 
     def admits(self, listener: str, principal: str) -> bool:

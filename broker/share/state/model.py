@@ -3,11 +3,11 @@
 import re
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from collections.abc import Callable, Mapping, Sequence
-from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 
 from kavka.broker.coordination.ownership import partition_for
 from kavka.protocol.errors import KafkaError
+from kavka.runtime.name_cache import name_cache
 
 AVAILABLE: Final = 0
 ACKNOWLEDGED: Final = 2
@@ -114,7 +114,7 @@ def parse_coordinator_key(text: str) -> SharePartitionKey | None:
     return SharePartitionKey(match[1], urlsafe_b64decode(match[2] + "=="), int(match[3]))
 
 
-@lru_cache(maxsize=4_096)
+@name_cache(4_096)
 def state_partition(key: SharePartitionKey, partitions: int) -> int:
     """Return the partition of the state topic that stores a share partition."""
     return partition_for(coordinator_key(key), partitions)

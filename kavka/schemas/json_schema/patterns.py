@@ -9,11 +9,11 @@ import math
 import re
 import time
 from collections.abc import Callable
-from functools import lru_cache
 from typing import Final
 
 import regex
 
+from kavka.runtime.name_cache import name_cache
 from kavka.runtime.regexes import Regex, TooSlow
 from kavka.schemas.limits import Budget, LimitExceeded
 
@@ -82,7 +82,7 @@ class Patterns:
             self._seconds_left -= time.thread_time() - started
 
 
-@lru_cache(maxsize=128)
+@name_cache(256)
 def _compile(pattern: str) -> _Search | None:
     re2 = _ESCAPE.sub(lambda escape: rf"\x{{{escape[1]}}}" if escape[1] else escape[0], pattern)
     try:

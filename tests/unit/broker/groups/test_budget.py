@@ -48,3 +48,12 @@ def test_pending_member_ids_count_against_the_limit(harness: Harness) -> None:
         assert first.error is ErrorCode.MEMBER_ID_REQUIRED
     rejected = harness.join(group="one more", version=4).joined
     assert rejected.error is ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+def test_long_names_count_against_the_limit(harness: Harness) -> None:
+    errors = []
+    for i in range(12):
+        harness.clock.advance(0.5)  # the limit must survive a recount
+        errors.append(harness.join(group=f"{i}".ljust(7_900, "x"), version=4).joined.error)
+    assert errors.count(ErrorCode.MEMBER_ID_REQUIRED) == 10
+    assert errors[-1] is ErrorCode.COORDINATOR_NOT_AVAILABLE

@@ -1,0 +1,106 @@
+"""Tables of clients' names are bounded in bytes, and never confuse two names."""
+
+import tracemalloc
+from collections.abc import Callable
+from contextlib import suppress
+from types import SimpleNamespace
+
+import pytest
+
+from kavka.broker.groups.consumer.regex_cache import RegexCache
+from kavka.broker.quotas.meters import ClientQuota
+from kavka.broker.quotas.usage import QuotaWindow
+from kavka.broker.share.state.model import SharePartitionKey, state_partition
+from kavka.management.metrics.history import History
+from kavka.management.metrics.recent import RecentHistory
+from kavka.management.metrics.text_format import _escaped
+from kavka.protocol.errors import KafkaError
+from kavka.runtime.name_cache import NameCache, name_cache, short_key
+from tests.support.large_requests import new_name
+
+
+@pytest.mark.parametrize(
+    ("name", "most"), [("topic", 100), ("x" * 2_500, 10), ("\N{BIRD}" * 600, 10)], ids=range(3)
+)
+def test_long_names_count_as_several_entries(name: str, most: int) -> None:
+    cache, sizes = NameCache(100), []
+    for number in range(250):
+        assert cache.remember((number, ("User:a", name)), number) == number
+        sizes.append(len(cache))
+    assert max(sizes) == most
+
+
+def test_a_cached_function_is_called_once_even_for_a_long_name() -> None:
+    calls = []
+    cached = name_cache(100)(calls.append)
+    for name in ("short", "x" * 8_000) * 2:
+        cached(name)
+    assert calls == ["short", "x" * 8_000]
+
+
+def test_short_keys_tell_long_names_apart() -> None:
+    names = ["billing", "x" * 999 + "a", "x" * 999 + "b", "\ud800" * 999]
+    keys = set(map(short_key, names))
+    assert len(keys) == len(names) and "billing" in keys
+    assert max(map(len, keys)) <= 256
+
+
+def quota() -> ClientQuota:
+    window = QuotaWindow(11, 1.0)
+    return ClientQuota(window.rate, window, limit_by_default=1000)
+
+
+def test_long_client_ids_have_their_own_usage() -> None:
+    quotas, first, second = quota(), new_name(8_000), new_name(8_000)
+    usage = quotas.meter("User:a", first, 0).usage
+    assert quotas.meter("User:a", second, 0).usage is not usage
+    quotas._meters.clear()
+    assert quotas.meter("User:a", first, 0).usage is usage
+
+
+def kept_bytes(use: Callable[[str], object], count: int = 100) -> int:
+    """Return the memory that is left after using new names of 10,000 characters."""
+    use(new_name(10))
+    tracemalloc.start()
+    try:
+        for _ in range(count):
+            use(new_name(10_000))
+        return tracemalloc.get_traced_memory()[0]
+    finally:
+        tracemalloc.stop()
+
+
+def test_quotas_keep_few_client_ids(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kavka.broker.quotas.meters._CLIENTS_CACHED_MAX", 100)
+    quotas = quota()
+    assert kept_bytes(lambda name: quotas.meter("User:a", name, 0), count=20) < 100_000
+
+
+def test_share_partitions_keep_few_group_ids(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kavka.broker.coordination.ownership.string_hash", len)  # slow if traced
+
+    def find(name: str) -> int:
+        return state_partition(SharePartitionKey(name, bytes(16), 0), 50)
+
+    assert kept_bytes(find, count=300) < 1_500_000
+
+
+def test_invalid_regexes_are_not_kept() -> None:
+    cache = RegexCache(SimpleNamespace(version=0, topics={}))
+
+    def subscribe(name: str) -> None:
+        with suppress(KafkaError):
+            cache.matching(f"){name}")
+
+    assert kept_bytes(subscribe) < 200_000
+
+
+def test_metrics_keep_no_unknown_names(tmp_path) -> None:
+    recent, history = RecentHistory(), History(tmp_path / "history")
+
+    def view(name: str) -> None:
+        assert not any(value for _, value in recent.points("consumer_lag", (name,), 1_000))
+        history.points("consumer_lag", (name,), 0, 60, None)
+        assert _escaped(f'{name}"\n\\') == rf"{name}\"\n\\"
+
+    assert kept_bytes(view) < 200_000
