@@ -2,6 +2,11 @@
 
 from collections.abc import Iterable
 from itertools import chain
+from typing import Final
+
+from kavka.runtime.name_cache import NameCache
+
+_ESCAPES: Final = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
 
 Labels = tuple[str, ...]
 Rows = Iterable[tuple[Labels, float]]
@@ -44,8 +49,14 @@ class PrometheusWriter:
         return "\n".join(chain(*self._families.values(), [""]))
 
 
-def _escaped(text: str) -> str:
-    return text.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
+class _Escapes(NameCache[str, str]):
+    """The escaped forms of label values, which recur in every scrape."""
+
+    def __missing__(self, text: str) -> str:
+        return self.remember(text, text.translate(_ESCAPES))
+
+
+_escaped: Final = _Escapes(1 << 16).__getitem__
 
 
 def _number(value: float) -> str:

@@ -29,6 +29,7 @@ class Authorizer:
     """
 
     __slots__ = (
+        "_cached_decision",
         "_decisions",
         "_some_decisions",
         "_super_users",
@@ -56,6 +57,7 @@ class Authorizer:
         self.by_listener = dict(by_listener or {})
         self._table = AclTable() if acls is None else acls.table
         self._decisions: NameCache[_DecisionKey, bool] = NameCache(ACL_DECISIONS_MAX)
+        self._cached_decision = self._decisions.get  # looking it up in a subclass is slower
         self._some_decisions: NameCache[_TypeDecisionKey, bool] = NameCache(ACL_DECISIONS_MAX)
         if acls is not None:
             acls.on_change = self.forget_decisions
@@ -68,7 +70,7 @@ class Authorizer:
         ``host`` is the client's address, as ``1.2.3.4`` or ``/1.2.3.4``.
         """
         key = (principal, host, operation, resource, name)
-        decision = self._decisions.get(key)
+        decision = self._cached_decision(key)
         if decision is None:
             decision = self._decisions.remember(key, self._decide(*key))
         return decision

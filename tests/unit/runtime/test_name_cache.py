@@ -13,7 +13,7 @@ from kavka.broker.quotas.usage import QuotaWindow
 from kavka.broker.share.state.model import SharePartitionKey, state_partition
 from kavka.management.metrics.history import History
 from kavka.management.metrics.recent import RecentHistory
-from kavka.management.metrics.text_format import _escaped
+from kavka.management.metrics.text_format import _Escapes
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.name_cache import NameCache, name_cache, short_key
 from tests.support.large_requests import new_name
@@ -95,12 +95,17 @@ def test_invalid_regexes_are_not_kept() -> None:
     assert kept_bytes(subscribe) < 200_000
 
 
+def test_scrapes_keep_few_label_values() -> None:
+    escapes = _Escapes(100)
+    assert escapes['a"b'] == 'a\\"b'
+    assert kept_bytes(escapes.__getitem__) < 200_000
+
+
 def test_metrics_keep_no_unknown_names(tmp_path) -> None:
     recent, history = RecentHistory(), History(tmp_path / "history")
 
     def view(name: str) -> None:
         assert not any(value for _, value in recent.points("consumer_lag", (name,), 1_000))
         history.points("consumer_lag", (name,), 0, 60, None)
-        assert _escaped(f'{name}"\n\\') == rf"{name}\"\n\\"
 
     assert kept_bytes(view) < 200_000
