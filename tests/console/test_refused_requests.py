@@ -51,10 +51,10 @@ def test_the_registry_frees_a_refused_body(broker: BrokerProcess) -> None:
     registry = Browser(f"http://{broker.settings['schema.registry.listener']}")
 
     def register() -> HttpResponse:
-        path, body = "/subjects/s/versions?dry_run=true", {"schema": "x" * SIZE}
+        path, body = "/subjects/s/versions", {"schema": "x" * SIZE}
         return registry.send("POST", path, body, authorization=f"Bearer {token}")
 
-    assert growth(broker, 400, register) < 30 * MIB
+    assert growth(broker, 422, register) < 30 * MIB
 
 
 def test_a_page_frees_a_refused_form(broker: BrokerProcess) -> None:

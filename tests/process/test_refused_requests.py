@@ -14,6 +14,7 @@ from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.messages.k10_find_coordinator import FindCoordinatorRequest
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kavka.protocol.records.batch import Record, build_batch
 from tests.support import secured
 from tests.support.large_requests import large_request, new_name
 from tests.support.memory import MIB
@@ -92,3 +93,16 @@ def test_caches_are_bounded_in_bytes(
         for _ in range(3 * limit // 2 // NAME // 10):
             send(port, key, 10)
             assert tracemalloc.get_traced_memory()[0] < limit
+
+
+def test_the_produce_fast_path_keeps_few_copies_of_a_client_id() -> None:
+    partitions = 150
+    batch = build_batch([Record(0, -1, None, b"v", ())], base_offset=0)
+    with traced_broker({}) as port, WireClient(port, client_id=new_name(NAME)) as client:
+        client.create_topics("orders", partitions=partitions)
+        client.produce("orders", batch)
+        tracemalloc.start()
+        for index in range(partitions):
+            response = client.produce("orders", batch, partition=index)
+            assert response.responses[0].partition_responses[0].error_code == 0
+        assert tracemalloc.get_traced_memory()[0] < 3 * MIB

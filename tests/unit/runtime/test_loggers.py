@@ -80,3 +80,11 @@ def test_every_logger_of_the_broker_is_rate_limited():
     folders = ("broker", "replication", "storage", "management", "kavka/client", "kavka/security")
     files = (file for folder in folders for file in (ROOT / folder).rglob("*.py"))
     assert [str(file) for file in files if plain.search(file.read_text())] == []
+
+
+def test_a_traceback_has_no_control_characters() -> None:
+    error = ValueError("billing\x1b]0;title\x07")
+    record = logging.LogRecord(
+        "kavka", logging.ERROR, "", 0, "Failed", (), (ValueError, error, None)
+    )
+    assert log_format.LineFormatter().format(record).endswith(r"billing\x1b]0;title\x07")
