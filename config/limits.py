@@ -354,9 +354,6 @@ CONSOLE_CONNECTIONS_MAX: Final = 64
 CONSOLE_BODY_BYTES_MAX: Final = 16 * MIB
 """Maximum size of a request body for the REST API."""
 
-CONSOLE_UNCOLLECTED_FORM_BYTES_MAX: Final = 8 * MIB
-"""Total size of the submitted forms after which the console runs the garbage collector."""
-
 CONSOLE_HEAD_SECONDS_MAX: Final = 15.0
 """Time for which an HTTP connection can stay open without sending a request."""
 

@@ -152,8 +152,6 @@ def _not_found(app: AppState) -> "ASGIApp":
 
 def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRoute:
     async def endpoint(request: Request) -> Response:
-        if not api:
-            request = Request(request.scope, app.form_memory.counted(request.receive))
         audit = RequestAudit(request)
         with priority(), audited(audit, route):
             response = await handle(request, audit)

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import BrokerPool, cluster_for
-from kavka.management.http.form_memory import FormMemory
 from kavka.management.http.logins import LoginManager
 from kavka.management.http.passwords import PasswordChecker
 from kavka.management.http.token_watch import TokenWatch
@@ -52,7 +51,6 @@ class AppState:
             self.brokers, params.config, self.credentials, params.startup_token
         )
         self.token_watch = TokenWatch(self.brokers, self.logins)
-        self.form_memory = FormMemory()
         self.cookie = f"kavka-{params.cluster_id}"
         """The name of the session cookie.
 

@@ -23,6 +23,7 @@ from kavka.management.web.forms import SIZES, parse_amount, parse_number, split_
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
+from kavka.runtime.tracebacks import without_frames
 from kavka.security import password_rules
 
 T = TypeVar("T")
@@ -37,7 +38,7 @@ async def attempt(listing: Awaitable[T]) -> tuple[T | None, KafkaError | None]:
     try:
         return await listing, None
     except KafkaError as error:
-        return None, error
+        return None, without_frames(error)
 
 
 def unknown_action() -> Problem:

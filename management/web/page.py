@@ -27,7 +27,9 @@ from kavka.management.web.cluster_name import cluster_label
 from kavka.management.web.languages import LANGUAGES, catalogue, language_of
 from kavka.management.web.menu import MENU, entry_of
 from kavka.management.web.metric_charts import RecentCharts
+from kavka.management.web.template_contexts import PageContext, rendering
 from kavka.runtime.texts import Text, tr, translate
+from kavka.runtime.tracebacks import without_frames
 
 _HERE: Final = Path(__file__).parent
 _TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
@@ -81,20 +83,21 @@ def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Resp
         "here": here,
         "recent_charts": RecentCharts(call.app),
     }
-    text = environment.get_template(f"{template}.html").render(
-        **values,
-        **shared,
-        cluster_label=cluster_label(call),
-        language=language,
-        languages=LANGUAGES,
-        menu=MENU,
-        menu_entry=entry_of(here),
-        note=NOTES.get(call.query.get(_NOTE, "")),
-        notices=_notices(call),
-        theme=theme if theme in _THEMES else None,
-        ui=environment.get_template("components.html").make_module(shared),
-        version=__version__,
-    )
+    with rendering():
+        text = environment.get_template(f"{template}.html").render(
+            **values,
+            **shared,
+            cluster_label=cluster_label(call),
+            language=language,
+            languages=LANGUAGES,
+            menu=MENU,
+            menu_entry=entry_of(here),
+            note=NOTES.get(call.query.get(_NOTE, "")),
+            notices=_notices(call),
+            theme=theme if theme in _THEMES else None,
+            ui=environment.get_template("components.html").make_module(shared),
+            version=__version__,
+        )
     response = HTMLResponse(formats.escape_bidi_controls(text), status)
     if "lang" in call.query:
         response.set_cookie("lang", language, samesite="strict", max_age=31_536_000)
@@ -136,6 +139,7 @@ def form_error(error: Exception) -> str:
     problem = problem_of(error)
     if problem is None or problem.status >= 500:
         raise error
+    without_frames(error)
     auditing.set_failed(problem)
     return problem.message
 
@@ -164,6 +168,7 @@ def _environment(language: str) -> Environment:
         lstrip_blocks=True,
         undefined=StrictUndefined,
     )
+    environment.context_class = PageContext
     environment.filters.update(
         bytes=formats.size,
         count=formats.count,

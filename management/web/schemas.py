@@ -22,6 +22,7 @@ from kavka.management.web.forms import chosen_name
 from kavka.management.web.message_display import highlighted
 from kavka.management.web.page import confirmation_page, page, redirect
 from kavka.runtime.texts import tr
+from kavka.runtime.tracebacks import without_frames
 
 if TYPE_CHECKING:
     from kavka.client.registry.client import Registered, RegistryClient
@@ -122,7 +123,7 @@ def _form_error(failure: RegistryFailure | Problem) -> str:
     Unlike ``form_error``, this does not re-raise server errors, so the user keeps the form's input
     when the registry is unavailable.
     """
-    problem = problem_of(failure)
+    problem = problem_of(without_frames(failure))
     assert problem is not None
     auditing.set_failed(problem)
     return problem.message

@@ -8,6 +8,7 @@ from tests.console.brokers import consoles, fill, log_in
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, free_port, running_broker
 from tests.support.browser import Browser, HttpResponse
+from tests.support.console_pages import submit
 from tests.support.large_requests import new_name
 from tests.support.memory import MIB, resident_bytes
 
@@ -60,7 +61,19 @@ def test_the_registry_frees_a_refused_body(broker: BrokerProcess) -> None:
 def test_a_page_frees_a_refused_form(broker: BrokerProcess) -> None:
     stranger = Browser(broker.console)
     fields = {"name": "x" * SIZE}
-    assert growth(broker, 403, lambda: stranger.form("/login", fields)) < 40 * MIB
+    assert growth(broker, 403, lambda: stranger.form("/login", fields)) < 30 * MIB
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [("/topics/small/messages", {"value": "x" * SIZE}), ("/access/quotas", {"do": "x" * SIZE})],
+    ids=["refused by the broker", "refused by the console"],
+)
+def test_a_form_that_is_shown_again_is_freed(
+    broker: BrokerProcess, path: str, fields: dict[str, str]
+) -> None:
+    admin = log_in(broker, "admin")
+    assert growth(broker, 200, lambda: submit(admin, "/topics", path, **fields)) < 30 * MIB
 
 
 def test_failed_logins_keep_no_names(broker: BrokerProcess) -> None:
