@@ -3,6 +3,7 @@
 Any message may quote a name that a client chose, so the streams escape whatever is written.
 """
 
+import io
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout
@@ -12,9 +13,14 @@ from kavka.runtime.control_characters import escape_text
 
 
 class _GuardedTerminal:
-    """A text stream that escapes control characters, except tab and newline."""
+    """A text stream that escapes control characters, except tab and newline.
+
+    It also escapes the characters that the terminal's encoding lacks.
+    """
 
     def __init__(self, terminal: TextIO) -> None:
+        if isinstance(terminal, io.TextIOWrapper):
+            terminal.reconfigure(errors="backslashreplace")
         self.terminal = terminal
 
     def write(self, text: str) -> int:

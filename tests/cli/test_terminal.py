@@ -71,6 +71,17 @@ with guarded_terminal():
     assert shown == f"{ESCAPED}\\r\tend\r\n\r{ESCAPED}"
 
 
+@pytest.mark.parametrize("encoding", ["latin-1", "ascii"])
+def test_characters_that_the_terminal_lacks_are_escaped(encoding: str) -> None:
+    program = """
+import click
+from kavka.cli.terminal import guarded_terminal
+with guarded_terminal():
+    click.echo(chr(0x2716))
+"""
+    assert on_terminal("-c", program, PYTHONIOENCODING=encoding) == "\\u2716\r\n"
+
+
 def test_an_exported_file_restores_each_group(broker: BrokerProcess, tmp_path: Path) -> None:
     def export() -> str:
         options = "--all-groups -t orders --to-current --dry-run --export"
