@@ -6,7 +6,7 @@ from typing import Final, Generic
 from kavka.broker.quotas.entities import ClientEntity, candidates
 from kavka.broker.quotas.usage import C, QuotaUsage, QuotaWindow, UsageTable
 from kavka.replication.znodes import sanitize
-from kavka.runtime.name_cache import NameCache, short_key
+from kavka.runtime.name_cache import NameCache, ShortKey, short_key
 
 _CLIENTS_CACHED_MAX: Final = 10_000
 
@@ -36,7 +36,7 @@ class ClientQuota(Generic[C]):
     ) -> None:
         self.limits: dict[ClientEntity, float] = {}
         self._default = limit_by_default
-        self._usage: UsageTable[ClientEntity, C] = UsageTable(make, window)
+        self._usage: UsageTable[tuple[ShortKey, ShortKey], C] = UsageTable(make, window)
         self._generation = 0
         self._meters: NameCache[tuple[str, str], Meter[C] | None] = NameCache(_CLIENTS_CACHED_MAX)
 
@@ -83,5 +83,5 @@ class ClientQuota(Generic[C]):
         return Meter(self._usage_of(pairs[-1][1], now), self._default)
 
     def _usage_of(self, entity: ClientEntity, now: float) -> QuotaUsage[C]:
-        key = ClientEntity(short_key(entity.user), short_key(entity.client_id))
+        key = short_key(entity.user), short_key(entity.client_id)
         return self._usage.find(key, now)

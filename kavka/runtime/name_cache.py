@@ -11,6 +11,7 @@ from typing import Final, TypeVar, TypeVarTuple
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 Arguments = TypeVarTuple("Arguments")
+ShortKey = str | bytes
 
 _BYTES_PER_ENTRY: Final = 256
 _BYTES_PER_WIDE_CHARACTER: Final = 4
@@ -68,13 +69,16 @@ def is_long(name: str) -> bool:
     return _text_bytes(name) > _BYTES_PER_ENTRY
 
 
-def short_key(name: str) -> str:
-    """Return a key that identifies ``name``: the name itself or, if that is long, its digest."""
+def short_key(name: str) -> ShortKey:
+    """Return a key that identifies ``name``: the name itself or, if that is long, its digest.
+
+    The digest is bytes, so that no client can choose it as a name.
+    """
     if not is_long(name):
         return name
     import hashlib  # slow to import, and rarely needed
 
-    return hashlib.sha256(name.encode("utf-8", "surrogatepass")).hexdigest()
+    return hashlib.sha256(name.encode("utf-8", "surrogatepass")).digest()
 
 
 def _text_bytes(key: object) -> int:

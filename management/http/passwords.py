@@ -25,7 +25,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import (
 )
 from kavka.protocol.sasl.client import PlainClient
 from kavka.runtime.backoff import backoff
-from kavka.runtime.name_cache import short_key
+from kavka.runtime.name_cache import ShortKey, short_key
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
 
@@ -48,7 +48,7 @@ _RESET_SECONDS: Final = 900.0  # seconds without a failed attempt
 _TRACKED_MAX: Final = 10_000
 _REPEATING_ADDRESSES_MAX: Final = 1_000
 
-_Client = tuple[str | None, str]  # (username or None for all usernames, address)
+_Client = tuple[ShortKey | None, str]  # (username or None for all usernames, address)
 
 
 def _remaining_wait(failures: int, free: int, elapsed: float) -> float:

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.runtime.name_cache import short_key
+from kavka.runtime.name_cache import ShortKey, short_key
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
@@ -25,7 +25,7 @@ class RegexCache:
         self._version = -1
         self._first_seen: dict[str, int] = {}  # metadata version by topic name, the oldest first
         self._last_deletion = -1  # the metadata version in which a topic was last found missing
-        self._matches: dict[str, _Matches] = {}  # by regex, the least recently used first
+        self._matches: dict[ShortKey, _Matches] = {}  # by regex, the least recently used first
 
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches. Raises INVALID_REGULAR_EXPRESSION."""

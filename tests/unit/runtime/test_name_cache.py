@@ -3,6 +3,7 @@
 import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
+from hashlib import sha256
 from types import SimpleNamespace
 
 import pytest
@@ -56,6 +57,12 @@ def test_long_client_ids_have_their_own_usage() -> None:
     assert quotas.meter("User:a", second, 0).usage is not usage
     quotas._meters.clear()
     assert quotas.meter("User:a", first, 0).usage is usage
+
+
+def test_a_client_id_that_is_a_digest_has_its_own_usage() -> None:
+    quotas, name = quota(), new_name(8_000)
+    digest = sha256(name.encode()).hexdigest()
+    assert quotas.meter("User:a", digest, 0).usage is not quotas.meter("User:a", name, 0).usage
 
 
 def kept_bytes(use: Callable[[str], object], count: int = 100) -> int:
