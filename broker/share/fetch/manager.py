@@ -18,6 +18,7 @@ from kavka.broker.share.fetch.sessions import (
     TopicIdPartition,
 )
 from kavka.broker.share.state.model import SharePartitionKey
+from kavka.config.limits import GROUP_TEXT_CHARACTERS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.partitions.partition import Partition
 
@@ -66,6 +67,8 @@ class SharePartitionManager:
         if group_id is None:
             raise KafkaError(ErrorCode.INVALID_REQUEST, "The group id is missing.")
         require(self._broker, request, Operation.READ, Resource.GROUP, group_id)
+        if len(group_id) > GROUP_TEXT_CHARACTERS_MAX:  # no coordinator accepts such a group
+            raise KafkaError(ErrorCode.INVALID_REQUEST, "The group id is too long.")
         if not member_id or len(member_id) > _MEMBER_ID_CHARACTERS_MAX:
             raise KafkaError(
                 ErrorCode.INVALID_REQUEST, "The member id must have 1 to 36 characters."

@@ -34,6 +34,8 @@ def holder(queue):
     ("fields", "code"),
     [
         ({"group_id": None}, ErrorCode.INVALID_REQUEST),
+        ({"group_id": "x" * 8_001}, ErrorCode.INVALID_REQUEST),
+        ({"group_id": "x" * 8_000}, ErrorCode.SHARE_SESSION_NOT_FOUND),
         ({"member_id": None}, ErrorCode.INVALID_REQUEST),
         ({"member_id": ""}, ErrorCode.INVALID_REQUEST),
         ({"member_id": "x" * 37}, ErrorCode.INVALID_REQUEST),
