@@ -33,7 +33,6 @@ from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.name_cache import is_long
 
 log = get_logger("kavka.management")
 
@@ -254,7 +253,14 @@ class History:
     # -- reading --------------------------------------------------------------------------------
 
     def points(
-        self, metric: str, key: Key, since: int, until: int, step: int | None = None
+        self,
+        metric: str,
+        key: Key,
+        since: int,
+        until: int,
+        step: int | None = None,
+        *,
+        may_add: bool = True,
     ) -> tuple[int, list[Point]]:
         """Return one metric series in a time range, as (seconds between points, points).
 
@@ -263,7 +269,7 @@ class History:
         the start of the range. The range is clipped to the retention period of the resolution.
 
         The history records only a limited number of series. Reading a series gives that series
-        priority for being recorded from now on.
+        priority for being recorded from now on, unless it is new and ``may_add`` is false.
         """
         now = int(time.time())
         if step is None:
@@ -271,7 +277,7 @@ class History:
         since, until = max(since, now - STEPS[step]), min(until, now + step)
         series = metric, key
         with self._lock:
-            if series not in self._ids and any(map(is_long, key)):  # a query can name anything
+            if series not in self._ids and not may_add:
                 return step, _gaps(step, since, until)
             # Even without room in the table, so that the next minute records the series.
             self._viewed_at.pop(series, None)

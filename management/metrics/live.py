@@ -36,7 +36,8 @@ class LiveMetrics:
     def points(self, metric: str, key: Key, now: int) -> list[Point]:
         """Return the last 15 minutes of a series."""
         self._watch()
-        return self._history.points(metric, key, now)
+        may_add = self._sampler.is_plausible(metric, key)
+        return self._history.points(metric, key, now, may_add=may_add)
 
     def brokers(self) -> list[str]:
         """Return the IDs of the brokers that belonged to the cluster in the last 15 minutes."""

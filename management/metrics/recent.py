@@ -14,7 +14,6 @@ from kavka.management.metrics.history import Point
 from kavka.management.metrics.names import GROUP_TOPIC
 from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
-from kavka.runtime.name_cache import is_long
 
 STEP: Final = 10
 SECONDS: Final = 900
@@ -78,14 +77,15 @@ class RecentHistory:
         )
         return sorted(found, key=int)
 
-    def points(self, metric: str, key: Key, now: int) -> list[Point]:
+    def points(self, metric: str, key: Key, now: int, *, may_add: bool = True) -> list[Point]:
         """Return the last 15 minutes of a series as (time, value) points.
 
         A point with the value None marks a gap in the samples. The call also marks the series as
-        recently viewed, which gives it priority when not all series can be kept.
+        recently viewed, which gives it priority when not all series can be kept. A new series is
+        marked only with ``may_add``.
         """
         series = metric, key
-        if series in self._rings or not any(map(is_long, key)):  # a query can name anything
+        if may_add or series in self._rings:
             self._viewed_at.pop(series, None)
             self._viewed_at[series] = now
         if len(self._viewed_at) > SERIES_MAX:

@@ -14,6 +14,7 @@ from kavka.client.admin.statistics import Reading, read
 from kavka.management.metrics.values import Key, Values, lower_bounds, uncommitted_sums, values
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.name_cache import is_long
 from kavka.runtime.supervision import start_logged, start_restarting
 from kavka.wire_client import BrokerUnavailable
 
@@ -90,6 +91,15 @@ class Sampler:
     def latest(self) -> Sample | None:
         """The result of the last poll, however old."""
         return self._latest
+
+    def is_plausible(self, metric: str, key: Key) -> bool:
+        """Return whether a history may remember a series that a query names.
+
+        A query can name anything, so a long name must be in the latest sample.
+        """
+        if not any(map(is_long, key)):
+            return True
+        return self._latest is not None and key in self._latest.values.get(metric, ())
 
     async def sample(self) -> Sample:
         """Return a sample at most FRESH_SECONDS old. Raises BrokerUnavailable and KafkaError."""

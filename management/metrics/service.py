@@ -47,7 +47,8 @@ class MetricsService:
         self, metric: str, key: "Key", since: int, until: int, step: int | None = None
     ) -> tuple[int, list[Point]]:
         """Return the history of one series. See :meth:`History.points`."""
-        query = partial(self._history.points, metric, key, since, until, step)
+        may_add = self.sampler.is_plausible(metric, key)
+        query = partial(self._history.points, metric, key, since, until, step, may_add=may_add)
         return await asyncio.to_thread(query)
 
     async def _record(self, minute: int, values: "Values", reading: "Reading") -> None:

@@ -1,9 +1,12 @@
 """Tables of clients' names are bounded in bytes, and never confuse two names."""
 
+import asyncio
+import time
 import tracemalloc
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -13,11 +16,15 @@ from kavka.broker.quotas.meters import ClientQuota
 from kavka.broker.quotas.usage import QuotaWindow
 from kavka.broker.share.state.model import SharePartitionKey, state_partition
 from kavka.management.metrics.history import History
-from kavka.management.metrics.recent import RecentHistory
+from kavka.management.metrics.sampler import Sample, Sampler
+from kavka.management.metrics.service import MetricsService
 from kavka.management.metrics.text_format import _Escapes
+from kavka.management.metrics.values import Values
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.name_cache import NameCache, name_cache, short_key
 from tests.support.large_requests import new_name
+
+METRIC = "consumer_messages_consumed"
 
 
 @pytest.mark.parametrize(
@@ -108,11 +115,39 @@ def test_scrapes_keep_few_label_values() -> None:
     assert kept_bytes(escapes.__getitem__) < 200_000
 
 
-def test_metrics_keep_no_unknown_names(tmp_path) -> None:
-    recent, history = RecentHistory(), History(tmp_path / "history")
+def metrics(folder: Path, values: Values) -> MetricsService:
+    """Return a service whose latest sample has these values, and that takes no other."""
+    sampler = Sampler(None, None)
+    sampler._latest = Sample(None, values)
+    service = MetricsService(sampler, History(folder / "history"), None)
+    service.live._watch = lambda: None
+    return service
+
+
+def test_metrics_keep_no_unknown_names(tmp_path: Path) -> None:
+    service = metrics(tmp_path, {})
 
     def view(name: str) -> None:
-        assert not any(value for _, value in recent.points("consumer_lag", (name,), 1_000))
-        history.points("consumer_lag", (name,), 0, 60, None)
+        service.live.points(METRIC, (name,), 1_000)
+        asyncio.run(service.points(METRIC, (name,), 0, 60))
 
     assert kept_bytes(view) < 200_000
+
+
+def test_a_chart_starts_to_record_a_long_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in ("history", "recent"):
+        monkeypatch.setattr(f"kavka.management.metrics.{module}.SERIES_MAX", 1)
+    key, now = (new_name(300),), int(time.time()) // 60 * 60
+    values = {METRIC: {("first",): 1.0, key: 2.0}}
+    service = metrics(tmp_path, values)
+
+    def view() -> list[float | None]:
+        _, minutes = asyncio.run(service.points(METRIC, key, now, now + 60))
+        return [value for _, value in minutes + service.live.points(METRIC, key, now)]
+
+    view()
+    service._history.add(now, values)
+    service.live._history.add(now, values)
+    assert view() == [2.0, 2.0]
