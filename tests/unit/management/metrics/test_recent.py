@@ -78,7 +78,9 @@ def test_the_brokers_are_polled_only_after_a_chart_was_viewed():
 
     async def run():
         latest = SimpleNamespace(reading=SimpleNamespace(at=START), values={TOPICS: {(): 4}})
-        sampler = SimpleNamespace(on_minute=lambda _: None, poll=poll, latest=latest)
+        sampler = SimpleNamespace(
+            on_minute=lambda _: None, poll=poll, latest=latest, is_plausible=lambda *_: True
+        )
         metrics = live.LiveMetrics(sampler)
         await asyncio.sleep(0)
         assert not polls
