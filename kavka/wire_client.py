@@ -12,10 +12,14 @@ any timeout. Its bytes earn more time, for it and the requests behind it, so it 
 stalls or trickles. A caller that needs a fixed deadline for a transfer uses ``asyncio.timeout``.
 
 SASL authentication uses SaslHandshake and SaslAuthenticate before any other request, with the
-mechanisms of :mod:`kavka.protocol.sasl.client`.
+mechanisms of :mod:`kavka.protocol.sasl.client`. If the broker limits the session's lifetime, the
+first request after half of it *renews* the session (KIP-368): new requests are held, those in
+flight finish, and the client authenticates again on the same connection. An idle connection needs
+no renewal, because brokers accept a SaslHandshake even after the session has expired.
 """
 
 import asyncio
+import math
 import secrets
 import socket
 from collections import deque
@@ -32,8 +36,9 @@ from kavka.config.limits import (
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, MalformedFrame
 from kavka.protocol.headers import encode_request, parse_response_header
-from kavka.protocol.keys import APPEND_COPY
+from kavka.protocol.keys import APPEND_COPY, LOGIN_CLIENT_ID
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
+from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.messages.k36_sasl_authenticate import (
     SaslAuthenticateRequest,
     SaslAuthenticateResponse,
@@ -61,6 +66,10 @@ _KEPT_BUFFER_MAX: Final = 12 << 20  # a larger buffer is freed after its respons
 _LAST_CORRELATION_ID: Final = 2**31 - 1
 _TRANSFERS: Final = frozenset({0, 1, 78, APPEND_COPY})  # with Produce, Fetch and ShareFetch
 _RESET_ON_CLOSE: Final = Struct("ii").pack(1, 0)  # SO_LINGER with a time of zero
+_SASL_APIS: Final = frozenset({SaslHandshakeRequest.API_KEY, SaslAuthenticateRequest.API_KEY})
+_LIFETIME_SINCE: Final = 1  # the version of SaslAuthenticate that reports a session's lifetime
+_RENEW_AFTER_SHARE: Final = 0.5  # of the lifetime; the rest is for requests that are read late
+_RENEWAL_INTERVAL_MIN: Final = 1.1  # brokers accept one re-authentication per second
 
 
 class BrokerUnavailable(Exception):
@@ -86,8 +95,8 @@ class ClientSecurity(NamedTuple):
     """The TLS and SASL setup of a connection. The default is plaintext without authentication.
 
     ``tls`` is a function that returns the SSL context for each new connection. ``handshake`` is a
-    function that sends the authentication requests. If ``handshake`` raises an exception, the
-    connection is closed.
+    function that sends the authentication requests, and runs again for each renewal of the session.
+    If ``handshake`` raises an exception, the connection is closed.
     """
 
     tls: "Callable[[], SSLContext] | None" = None
@@ -123,7 +132,7 @@ def _discard_unsent_on_close(transport: asyncio.Transport) -> None:
 
 
 class _Call:
-    """An in-flight request."""
+    """A request that awaits its response."""
 
     __slots__ = (
         "correlation_id",
@@ -143,7 +152,6 @@ class _Call:
         version: int,
         correlation_id: int,
         timeout: float,
-        deadline: float,
         on_body: OnBody,
         on_failure: OnFailure,
     ) -> None:
@@ -152,7 +160,7 @@ class _Call:
         self.version = version
         self.correlation_id = correlation_id
         self.timeout = timeout
-        self.deadline = deadline
+        self.deadline = math.inf  # until the request is sent
         self.on_body = on_body
         self.on_failure = on_failure
 
@@ -185,6 +193,12 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._start = 0  # start of the received bytes that are not yet handled
         self._end = 0
         self._close_callbacks: list[Callable[[], object]] = []
+        self._handshake: Callable[[BrokerClient], Awaitable[None]] | None = None
+        self._authenticate_version: int | None = None
+        self._session_started = 0.0
+        self._renew_at = math.inf
+        self._held: list[tuple[_Call, bytes]] = []  # requests that wait for a renewal
+        self._renewal: asyncio.Task[None] | None = None
 
     @classmethod
     async def connect(
@@ -223,6 +237,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             async with asyncio.timeout(connect_timeout):
                 ip, client = await resolver.connect_to_any(answer, connect_to)
                 if security.handshake is not None:
+                    client._handshake = security.handshake
                     await security.handshake(client)
         except BaseException as error:
             if client is not None:
@@ -257,7 +272,8 @@ class BrokerClient(asyncio.BufferedProtocol):
         """Send a request, and return a future for the decoded response.
 
         The future fails with BrokerUnavailable, or with MalformedFrame if the response is invalid.
-        An invalid response also closes the connection.
+        An invalid response also closes the connection. If the session cannot be renewed, the future
+        fails as :meth:`connect` would.
 
         Use :meth:`exchange` instead if the response contains records. Records are views of the
         receive buffer, which may be overwritten before the caller gets the future's result.
@@ -291,35 +307,28 @@ class BrokerClient(asyncio.BufferedProtocol):
         before this method returns. ``timeout`` is in seconds, and defaults to the connection's
         timeout.
         """
-        if self.closed or len(self._calls) >= IN_FLIGHT_REQUESTS_MAX:
+        key = request.API_KEY
+        assert key is not None
+        is_sasl = key in _SASL_APIS
+        is_full = len(self._calls) + len(self._held) >= IN_FLIGHT_REQUESTS_MAX
+        if self.closed or (is_full and not is_sasl):
             what = "is closed" if self.closed else "has too many requests in flight"
             error = BrokerUnavailable(f"the connection to broker {self.address} {what}")
             self._loop.call_soon(on_failure, error)
             return
-        assert self._transport is not None
-        key = request.API_KEY
-        assert key is not None
         number = self._correlation_id
         self._correlation_id = 0 if number == _LAST_CORRELATION_ID else number + 1
         frame = encode_request(key, version, number, self._client_id, request)
         if timeout is None:
             timeout = self._timeout
-        deadline = self._loop.time() + timeout
-        if not self._calls:
-            self._extended_until = 0.0
-        is_transfer = _is_transfer(request)
-        self._calls.append(
-            _Call(key, is_transfer, version, number, timeout, deadline, on_body, on_failure)
-        )
-        if self._timer is None:
-            self._timer = self._loop.call_at(deadline, self._on_timer)
-        is_upload = is_transfer and len(frame) > _BUFFER
-        if is_upload or self._unsent or self._is_writing_paused:
-            self._unsent.append(memoryview(frame))
-            self._write()
+        call = _Call(key, _is_transfer(request), version, number, timeout, on_body, on_failure)
+        now = self._loop.time()
+        awaits_renewal = bool(self._held) or now >= self._renew_at
+        if awaits_renewal and not is_sasl:
+            self._held.append((call, frame))
+            self._renew_if_drained()
         else:
-            self._written += len(frame)
-            self._transport.write(frame)
+            self._transmit(call, frame, now)
 
     def when_closed(self, callback: Callable[[], object]) -> None:
         """Call ``callback`` when either side closes the connection.
@@ -334,6 +343,56 @@ class BrokerClient(asyncio.BufferedProtocol):
     def close(self, reason: str = "the connection was closed") -> None:
         """Close the connection, and fail all in-flight requests."""
         self._finish(BrokerUnavailable(f"broker {self.address}: {reason}"))
+
+    # -- the SASL session -------------------------------------------------------------------
+
+    async def authenticate_version(self) -> int:
+        """Return the version of SaslAuthenticate to use. The first call must precede the login."""
+        if self._authenticate_version is None:
+            own_id, self._client_id = self._client_id, LOGIN_CLIENT_ID
+            offer = self.send(ApiVersionsRequest(), ApiVersionsResponse, 0)
+            self._client_id = own_id
+            highest = {each.api_key: each.max_version for each in (await offer).api_keys}
+            assert SaslAuthenticateRequest.API_KEY is not None
+            offered = highest.get(SaslAuthenticateRequest.API_KEY, 0)
+            self._authenticate_version = min(offered, _LIFETIME_SINCE)
+        return self._authenticate_version
+
+    def note_session(self, started: float, lifetime: float) -> None:
+        """Record a login's event loop time and its lifetime in seconds, or 0 if it has no limit."""
+        self._session_started = started
+        self._renew_at = started + lifetime * _RENEW_AFTER_SHARE if lifetime > 0 else math.inf
+
+    def note_throttle(self, seconds: float) -> None:
+        """Record that the broker reads no request for this long, while the session runs out."""
+        now = self._loop.time()
+        if now + seconds >= self._renew_at:
+            self._renew_at = now
+
+    def _renew_if_drained(self) -> None:
+        # A failed login closes the connection, which must not cost an earlier request its response.
+        if not self._calls and self._renewal is None:
+            self._renewal = start_logged(self._renew(), self._loop)
+
+    async def _renew(self) -> None:
+        """Authenticate again, and then send the held requests."""
+        assert self._handshake is not None
+        await asyncio.sleep(self._session_started + _RENEWAL_INTERVAL_MIN - self._loop.time())
+        try:
+            # A caller with a short timeout must notice a silent broker as early as usual.
+            async with asyncio.timeout(min(call.timeout for call, _ in self._held)):
+                await self._handshake(self)
+        except TimeoutError:
+            self._finish(RequestTimedOut(f"broker {self.address}: re-authentication timed out"))
+            return
+        except Exception as error:
+            self._finish(error)
+            return
+        self._renewal = None
+        self._cancel_timer()  # it has the login's deadline, which may be later than the next one
+        held, self._held = self._held, []
+        for call, frame in held:
+            self._transmit(call, frame, self._loop.time())
 
     # -- asyncio protocol callbacks ---------------------------------------------------------
 
@@ -357,6 +416,8 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._extend_deadline(nbytes)
         try:
             self._deliver()
+            if self._held:
+                self._renew_if_drained()
         except MalformedFrame as error:
             log.error("Received a malformed response error=%s broker=%s", error, self.address)
             self._finish(error)
@@ -373,6 +434,23 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._finish(BrokerUnavailable(f"broker {self.address}: {why}"))
 
     # -- internals --------------------------------------------------------------------------
+
+    def _transmit(self, call: _Call, frame: bytes, now: float) -> None:
+        """Put a request in flight, and start its timeout."""
+        assert self._transport is not None
+        call.deadline = now + call.timeout
+        if not self._calls:
+            self._extended_until = 0.0
+        self._calls.append(call)
+        if self._timer is None:
+            self._timer = self._loop.call_at(call.deadline, self._on_timer)
+        is_upload = call.is_transfer and len(frame) > _BUFFER
+        if is_upload or self._unsent or self._is_writing_paused:
+            self._unsent.append(memoryview(frame))
+            self._write()
+        else:
+            self._written += len(frame)
+            self._transport.write(frame)
 
     def _write(self) -> None:
         """Pass requests to the transport in chunks, so that its flow control shows progress."""
@@ -458,19 +536,25 @@ class BrokerClient(asyncio.BufferedProtocol):
             reason += f" after {received} bytes of its response"
         self._finish(RequestTimedOut(f"broker {self.address}: {reason}"))
 
+    def _cancel_timer(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
     def _finish(self, error: Exception) -> None:
         if self.closed:
             return
         self.closed = True
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
+        self._cancel_timer()
+        if self._renewal is not None:
+            self._renewal.cancel()
         if self._transport is not None:
             if self._calls:
                 _discard_unsent_on_close(self._transport)
             self._transport.abort()
         self._unsent.clear()
-        calls, self._calls = self._calls, deque()
+        calls = [*self._calls, *(call for call, _ in self._held)]
+        self._calls, self._held = deque(), []
         for call in calls:
             call.on_failure(error)
         callbacks, self._close_callbacks = self._close_callbacks, []
@@ -503,7 +587,6 @@ async def call(
 
 PLAIN: Final = "PLAIN"
 _HANDSHAKE_VERSION: Final = 1
-_AUTHENTICATE_VERSION: Final = 0  # v0 has no session lifetime; an expired client reconnects
 _NONCE_BYTES: Final = 20
 
 
@@ -536,9 +619,10 @@ def handshake(
 
 
 async def authenticate(connection: BrokerClient, mechanism: str, client: SaslClient) -> None:
-    """Authenticate with any SASL mechanism. Raises SaslRefused."""
+    """Authenticate with any SASL mechanism. Raises SaslClientError."""
+    version = await connection.authenticate_version()
     await _send_handshake(connection, mechanism)
-    await _exchange(connection, client)
+    await _exchange(connection, client, version)
 
 
 async def _send_handshake(connection: BrokerClient, mechanism: str) -> None:
@@ -549,15 +633,14 @@ async def _send_handshake(connection: BrokerClient, mechanism: str) -> None:
         raise SaslClientError(f"the broker supports only {', '.join(response.mechanisms)}")
 
 
-async def _exchange(connection: BrokerClient, client: SaslClient) -> None:
+async def _exchange(connection: BrokerClient, client: SaslClient, version: int) -> None:
     token: bytes | None = client.first()
     while token is not None:
-        response = await connection.send(
-            SaslAuthenticateRequest(auth_bytes=token),
-            SaslAuthenticateResponse,
-            _AUTHENTICATE_VERSION,
-        )
+        sent = asyncio.get_running_loop().time()  # the broker starts the session no earlier
+        request = SaslAuthenticateRequest(auth_bytes=token)
+        response = await connection.send(request, SaslAuthenticateResponse, version)
         if response.error_code != ErrorCode.NONE:
             raise SaslClientError(response.error_message or f"error {response.error_code}")
+        connection.note_session(sent, response.session_lifetime_ms / 1000)
         # SCRAM key derivation is slow, so it runs in a thread.
         token = await asyncio.to_thread(client.next, response.auth_bytes)

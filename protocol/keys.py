@@ -126,6 +126,13 @@ APIS: Final[Mapping[int, Api]] = {
 
 CONSOLE_CLIENT_ID: Final = "kavka-console"
 """The client id of all requests that the console sends or forwards."""
+LOGIN_CLIENT_ID: Final = "kavka-login"
+"""The client id of the ApiVersions request before Kavka's own SASL logins.
+
+It is offered the latest versions despite ``compatibility``, so that the client can learn its
+session's lifetime. Releases up to 0.11 accept only limited versions in a login, and offer the
+latest ones to :data:`CONSOLE_CLIENT_ID` regardless.
+"""
 
 APPEND_COPY: Final = 30_014
 

@@ -23,7 +23,7 @@ from kavka.broker.network import lanes
 from kavka.broker.requests.dispatch import console_versions
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.keys import CONSOLE_CLIENT_ID
+from kavka.protocol.keys import CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID
 from kavka.protocol.messages.k18_api_versions import (
     ApiVersion,
     ApiVersionsRequest,
@@ -59,7 +59,7 @@ def handle_raw(broker: "Broker", request: "Request") -> bytes | ApiVersionsRespo
         request.connection.client_software = f"{name} {release}"
     if request.client_id.isdigit():  # another broker's heartbeat
         request.connection.lane = lanes.CLUSTER
-    if request.client_id == CONSOLE_CLIENT_ID:
+    if request.client_id in (CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID):
         return _encode_response(broker, console_versions(broker.config), version)
     # Cached, because every connection starts with this request and the response never changes.
     encoded = broker.api_versions_bodies.get(version)

@@ -24,7 +24,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.runtime.addresses import format_address
 from kavka.runtime.backoff import backoff
 from kavka.runtime.texts import tr
-from kavka.wire_client import BrokerAddress, BrokerUnavailable
+from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
 
 R = TypeVar("R", bound=Message)
 T = TypeVar("T")
@@ -311,7 +311,11 @@ class ClusterClient:
             self._suspect.add(peer.endpoint)
             raise
         self._suspect.discard(peer.endpoint)
-        return codec.decode(response_type, body, version)
+        response = codec.decode(response_type, body, version)
+        throttle_ms = getattr(response, "throttle_time_ms", 0)
+        if throttle_ms and isinstance(peer.connection, BrokerClient):
+            peer.connection.note_throttle(throttle_ms / 1000)
+        return response
 
     async def version(self, request: type[Message], node: int | None = None) -> int | None:
         """Return the version that a request would use, or None if the broker lacks the API."""
