@@ -139,7 +139,10 @@ class LivenessChecker:
 R = TypeVar("R", bound=Message)
 
 _IN_FLIGHT_MAX: Final = 16  # in-flight requests per broker
-_IDLE_MAX: Final = 4  # idle connections per broker
+TAILS_MAX: Final = 32
+"""The limit of live tails. Each keeps a fetch waiting at every broker that it reads from."""
+_IDLE_MAX: Final = 4  # idle connections per broker, once the surplus has been closed
+_SURPLUS_SECONDS: Final = 5.0
 _ADDRESSES_SECONDS: Final = 5.0  # lifetime of the cached broker addresses
 _REFRESH_SECONDS: Final = 1.0
 _LOCAL_BROKER: Final = ("localhost", 0)
@@ -154,6 +157,7 @@ class BrokerPool:
     """Pool of the console's connections to the brokers of its cluster.
 
     A connection carries one request at a time, so that a waiting fetch blocks no other request.
+    Waiting fetches also have their own limit, so that other requests do not queue behind them.
     """
 
     def __init__(self, own: LocalBroker, config: "BrokerConfig") -> None:
@@ -168,6 +172,8 @@ class BrokerPool:
         """
         self._idle: dict[int, list[BrokerClient]] = {}
         self._slots: dict[int, asyncio.Semaphore] = {}
+        self._waiting_slots: dict[int, asyncio.Semaphore] = {}
+        self._surplus_timer: asyncio.TimerHandle | None = None
         self._versions: dict[int, dict[int, tuple[int, int]]] = {}
         self._addresses: dict[int, BrokerAddress] = {}
         self._addresses_fetched = float("-inf")  # event loop time
@@ -198,9 +204,15 @@ class BrokerPool:
             await client.send(ApiVersionsRequest(), ApiVersionsResponse, _VERSIONS_VERSION)
 
     @asynccontextmanager
-    async def connection(self, broker: int, *, fresh: bool = False) -> AsyncIterator[BrokerClient]:
-        """Borrow a connection for one request, a new one if ``fresh``. Raises BrokerUnavailable."""
-        async with self._slots.setdefault(broker, asyncio.Semaphore(_IN_FLIGHT_MAX)):
+    async def connection(
+        self, broker: int, *, fresh: bool = False, waits: bool = False
+    ) -> AsyncIterator[BrokerClient]:
+        """Borrow a connection for one request, a new one if ``fresh``. Raises BrokerUnavailable.
+
+        ``waits`` marks a fetch that waits for new records.
+        """
+        slots, limit = (self._waiting_slots, TAILS_MAX) if waits else (self._slots, _IN_FLIGHT_MAX)
+        async with slots.setdefault(broker, asyncio.Semaphore(limit)):
             idle = self._idle.setdefault(broker, [])
             client = idle.pop() if idle and not fresh else None
             if client is None or client.closed:
@@ -210,10 +222,26 @@ class BrokerPool:
             except BaseException:
                 client.close()  # a late response may still arrive
                 raise
-            if len(idle) < _IDLE_MAX and not client.closed:
-                idle.append(client)
-            else:
-                client.close()
+            self._give_back(client, idle)
+
+    def _give_back(self, client: BrokerClient, idle: list[BrokerClient]) -> None:
+        """Keep a connection for reuse. Beyond the usual few, keep it only for some seconds.
+
+        One record ends the fetches of all tails on its topic, which then need connections again.
+        """
+        if client.closed or len(idle) >= _IN_FLIGHT_MAX + TAILS_MAX:
+            client.close()
+            return
+        idle.append(client)
+        if len(idle) > _IDLE_MAX and self._surplus_timer is None:
+            loop = asyncio.get_running_loop()
+            self._surplus_timer = loop.call_later(_SURPLUS_SECONDS, self._close_surplus)
+
+    def _close_surplus(self) -> None:
+        self._surplus_timer = None
+        for idle in self._idle.values():
+            while len(idle) > _IDLE_MAX:
+                idle.pop(0).close()
 
     async def version(self, broker: int, client: BrokerClient, request: Message) -> int:
         """Return the highest request version that both sides support. Raises KafkaError."""
@@ -388,7 +416,9 @@ class ForwardingConnection:
             client_host_address=self._host,
         )
         # A broker that has registered again accepts no admin write on an older connection.
-        async with self._brokers.connection(self._broker, fresh=key in ADMIN_WRITES) as client:
+        fresh = key in ADMIN_WRITES
+        waits = isinstance(request, FetchRequest) and request.max_wait_ms > 0
+        async with self._brokers.connection(self._broker, fresh=fresh, waits=waits) as client:
             response = await client.send(envelope, EnvelopeResponse, _ENVELOPE_VERSION, timeout)
         if response.error_code != ErrorCode.NONE:
             raise KafkaError(

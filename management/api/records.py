@@ -36,6 +36,7 @@ from kavka.client.consumer.search import (
 from kavka.client.consumer.subscription import Subscription
 from kavka.client.consumer.tail import TailReader, take_records
 from kavka.client.producer import ProducerRecord, produce_one
+from kavka.management.forwarding import TAILS_MAX
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.streams import GuardedStream
 from kavka.management.http.time_parameters import TIME_IN_MS
@@ -48,7 +49,6 @@ from kavka.wire_client import BrokerUnavailable
 
 PREVIEW_BYTES: Final = 4_096  # truncation limit for keys and values in search results
 CONCURRENT_QUERIES_MAX: Final = 8
-TAILS_MAX: Final = 32
 WHERE_CHARACTERS_MAX: Final = 1_000
 _QUEUE_SECONDS: Final = 10.0  # maximum wait for a free query slot
 
