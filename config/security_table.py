@@ -183,8 +183,8 @@ _OWN_ROWS: Final[tuple[_Row, ...]] = (
      "Accept SASL/PLAIN for users in the metadata store (created with kavka users or "
      "kafka-configs), in addition to the users in sasl.jaas.config."),
     ("sasl.sessions.end.with.password", BOOLEAN, False, None, MEDIUM, FIXED,
-     "Close the connections of a user in the metadata store when the password is changed or "
-     "deleted. Otherwise the change affects only new connections."),
+     "Close the connections that logged in with a stored password or a delegation token when it is "
+     "changed or deleted. Otherwise the change affects only new connections."),
 )
 
 # Keys and certificates as PEM text (KIP-651).

@@ -1,5 +1,6 @@
 """The identity of the client behind a connection, as handlers, ACLs and quotas see it."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from kavka.audit.log import ANONYMOUS
@@ -24,6 +25,7 @@ class ClientIdentity(Account):
         "client_software",
         "encrypted",
         "endpoint",
+        "is_credential_current",
         "peer_certificate",
         "principal",
     )
@@ -36,6 +38,7 @@ class ClientIdentity(Account):
         self.peer_certificate: bytes | None = None  # DER, verified
         self.principal = ANONYMOUS
         self.by_token = False  # authenticated with a delegation token
+        self.is_credential_current: Callable[[], bool] | None = None  # of the latest SASL login
         self.client_id = ""
         self.client_id_bytes = b""  # cached, so that the id is decoded only when it changes
         self.client_software = ""  # name and version, from ApiVersions v3

@@ -68,8 +68,7 @@ class Authentication:
             nodes, self._nodes = self._nodes or {}, None
             for node, overrides in nodes.items():
                 self._users.entity_changed(node, overrides)
-            if self._config.get_bool("sasl.sessions.end.with.password"):
-                self._users.on_change = self._password_changed
+            self._users.on_removal = self._credential_removed
         return self._users
 
     def authenticator(self, connection: "Connection") -> "Service":
@@ -113,6 +112,7 @@ class Authentication:
             clock,
             os.urandom,
         )
+        tokens.on_removal = self._credential_removed
         self.tokens = DelegationTokenStore(
             tokens,
             store,
@@ -148,14 +148,18 @@ class Authentication:
             )
         return self._factory
 
-    def _password_changed(self, name: str) -> None:
-        # Delayed, so that users who change their own password still get the response.
-        self._loop.call_later(_GRACE_SECONDS, self._end_sessions, f"User:{name}")
+    def _credential_removed(self, name: str) -> None:
+        """End the sessions of a user's removed password or token, if the broker is set to.
 
-    def _end_sessions(self, principal: str) -> None:
-        for connection in list(self._connections):
-            if connection.principal == principal and not connection.by_token:
-                connection.close("the user's password was changed", logging.INFO)
+        A login that is still in progress checks its credential when it completes.
+        """
+        if not self._config.get_bool("sasl.sessions.end.with.password"):
+            return
+        principal = f"User:{name}"
+        for connection in self._connections:
+            if connection.principal == principal and _has_lost_credential(connection):
+                # Delayed, so that users who change their own password still get the response.
+                self._loop.call_later(_GRACE_SECONDS, _end_session, connection)
 
     def _known_tokens(self) -> "DelegationTokenCache | None":
         return None if self.tokens is None else self.tokens.tokens
@@ -165,3 +169,17 @@ class Authentication:
             self._users.entity_changed(node, overrides)
         elif self._nodes is not None:
             self._nodes[node] = overrides
+
+
+def _has_lost_credential(connection: "Connection") -> bool:
+    is_current = connection.is_credential_current
+    return is_current is not None and not is_current()
+
+
+def _end_session(connection: "Connection") -> None:
+    if not _has_lost_credential(connection):
+        return  # it has re-authenticated meanwhile
+    if connection.by_token:
+        connection.close("the delegation token was removed", logging.INFO)
+    else:
+        connection.close("the user's password was changed", logging.INFO)

@@ -87,6 +87,7 @@ class DelegationTokenCache:
         self._tokens: dict[str, DelegationToken] = {}
         self._by_hmac: dict[bytes, str] = {}
         self._credentials: dict[tuple[str, ScramMechanism], ScramCredential] = {}
+        self.on_removal: Callable[[str], None] | None = None  # gets the name of a token's owner
 
     def __contains__(self, token_id: str) -> bool:
         return token_id in self._tokens
@@ -102,10 +103,12 @@ class DelegationTokenCache:
             self._tokens[token_id] = token
             self._by_hmac[self.hmac_of(token_id)] = token_id
             return
-        if self._tokens.pop(token_id, None) is not None:
+        if (removed := self._tokens.pop(token_id, None)) is not None:
             del self._by_hmac[self.hmac_of(token_id)]
             for mechanism in ScramMechanism:
                 self._credentials.pop((token_id, mechanism), None)
+            if self.on_removal is not None:
+                self.on_removal(removed.owner_name)
 
     # -- authentication -------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ store's change notifications update the cache, and only the event loop reads it.
 import hmac
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from kavka.protocol.sasl import scram
@@ -46,9 +46,9 @@ class CredentialCache:
         self._secret = secret
         self._users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
         self._iterations: Counter[int] = Counter()
-        self._remembered: dict[str, tuple[ScramCredential, bytes]] = {}
+        self._remembered: dict[str, tuple[Sequence[ScramCredential], bytes]] = {}
         self.invalid: set[str] = set()  # the users with a stored credential that is ignored
-        self.on_change: Callable[[str], None] | None = None  # gets each changed user's name
+        self.on_removal: Callable[[str], None] | None = None  # gets a user who lost a credential
 
     def __iter__(self) -> Iterator[str]:
         """Iterate over the names of the users that have credentials."""
@@ -81,8 +81,8 @@ class CredentialCache:
         self._iterations.subtract(each.iterations for each in before.values())
         self._iterations.update(each.iterations for each in credentials.values())
         self._remembered.pop(name, None)
-        if self.on_change is not None:
-            self.on_change(name)
+        if self.on_removal is not None and not self.has_all(name, before.values()):
+            self.on_removal(name)
 
     def credentials(self, name: str) -> Mapping[ScramMechanism, ScramCredential]:
         """Return a user's credentials, which are empty for an unknown user."""
@@ -90,6 +90,11 @@ class CredentialCache:
 
     def credential(self, name: str, mechanism: ScramMechanism) -> ScramCredential | None:
         return self._users.get(name, {}).get(mechanism)
+
+    def has_all(self, name: str, credentials: Iterable[ScramCredential]) -> bool:
+        """Return whether none of these credentials of a user has been replaced or deleted."""
+        current = self.credentials(name).values()
+        return all(each in current for each in credentials)
 
     def for_password(self, name: str) -> list[tuple[ScramMechanism, ScramCredential]]:
         """Return the SCRAM credentials against which a password of the user ``name`` is checked.
@@ -117,20 +122,21 @@ class CredentialCache:
     # Key derivation takes milliseconds, which is too slow for a reconnect storm. So a verified
     # password is cached as a keyed digest that only this process can compute.
 
-    def is_cached_password(self, name: str, password: str) -> bool:
-        """Return whether this password has already been verified for the user."""
+    def cached_matches(self, name: str, password: str) -> Sequence[ScramCredential]:
+        """Return the user's credentials against which this password has already been verified."""
         known = self._remembered.get(name)
         if known is None:
-            return False
-        return hmac.compare_digest(known[1], self._digest(name, password))
+            return ()
+        matched, digest = known
+        return matched if hmac.compare_digest(digest, self._digest(name, password)) else ()
 
-    def cache_password(self, name: str, password: str, credential: ScramCredential) -> None:
-        """Remember that ``password`` has been verified against the user's ``credential``.
+    def cache_password(self, name: str, password: str, matched: Sequence[ScramCredential]) -> None:
+        """Remember that ``password`` has been verified against the ``matched`` credentials.
 
-        Does nothing if the user's credential has been changed since the verification began.
+        Does nothing if one of them has been changed since the verification began.
         """
-        if any(credential is each for each in self._users.get(name, {}).values()):
-            self._remembered[name] = (credential, self._digest(name, password))
+        if self.has_all(name, matched):
+            self._remembered[name] = (matched, self._digest(name, password))
 
     def _digest(self, name: str, password: str) -> bytes:
         return hmac.digest(self._secret, f"{name}\0{password}".encode(), "sha256")

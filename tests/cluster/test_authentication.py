@@ -1,8 +1,11 @@
 """Inter-broker SASL authentication, and SCRAM users that all brokers share."""
 
+import asyncio
 import ssl
 import time
+from base64 import b64encode
 from collections.abc import Iterator
+from contextlib import AsyncExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +20,22 @@ from confluent_kafka.admin import (
 )
 
 from kavka.cli.main import execute
+from kavka.client.settings import connector, parse_settings
 from kavka.config import properties
+from kavka.protocol.errors import KafkaError as Rejected
+from kavka.protocol.messages.k38_create_delegation_token import (
+    CreateDelegationTokenRequest,
+    CreateDelegationTokenResponse,
+)
+from kavka.protocol.messages.k40_expire_delegation_token import (
+    ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse,
+)
+from kavka.wire_client import BrokerAddress, BrokerClient
+from tests.clients.sasl.conftest import set_password
 from tests.cluster.java_tools import OLD_CONFIGS, old_tool
 from tests.cluster.kafka_cluster import Cluster, Member
-from tests.support.broker_process import free_port, wait_for
+from tests.support.broker_process import free_port, until, wait_for
 from tests.support.browser import Browser
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
@@ -28,6 +43,7 @@ pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
 PASSWORD = "brok3rs-Of-this"
 MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
+SCRAM = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-256"}
 LISTENERS = ("BROKERS", "SASL", "PLAINTEXT")
 
 
@@ -65,6 +81,7 @@ def secured(zookeeper: ZooKeeper, tmp_path_factory: pytest.TempPathFactory) -> I
                 f'{MODULE} required username="broker" password="{PASSWORD}";'
             ),
             "delegation.token.master.key": "master",
+            "sasl.sessions.end.with.password": "true",
             "management.listener": "127.0.0.1:0",
             "super.users": "User:broker;User:ANONYMOUS",
             "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
@@ -174,6 +191,44 @@ def test_scram_user_changes_reach_all_brokers(secured: Cluster) -> None:
             f"no carol at {member.broker_id}",
             lambda m=member: try_login(m, "carol", "first") == "rejected",
         )
+
+
+def test_a_removed_credential_ends_its_sessions_at_all_brokers(secured: Cluster) -> None:
+    set_password(secured[1], "dave", "first")
+    for member in secured.running:
+        wait_for("dave", lambda m=member: try_login(m, "dave", "first") == "accepted")
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+
+            async def connect_to_all(options: str) -> list[BrokerClient]:
+                login = {"sasl.jaas.config": f"{MODULE} required {options};"}
+                connect = connector(parse_settings({**SCRAM, **login}, secured.bootstrap))
+                ports = [int(sasl_port(member)) for member in secured.running]
+                found = [await connect(BrokerAddress(0, "127.0.0.1", port)) for port in ports]
+                return [stack.enter_context(closing(each)) for each in found]
+
+            by_password = await connect_to_all('username="dave" password="first"')
+            request = CreateDelegationTokenRequest(max_lifetime_ms=-1)
+            token = await by_password[0].send(request, CreateDelegationTokenResponse, 1)
+            options = f'username="{token.token_id}" password="{b64encode(token.hmac).decode()}"'
+            by_token: list[BrokerClient] = []
+            async with asyncio.timeout(60):
+                while not by_token:
+                    with suppress(Rejected):  # until every broker knows the token
+                        by_token = await connect_to_all(f'{options} tokenauth="true"')
+
+            await asyncio.to_thread(set_password, secured[1], "dave", "another")
+            await until(lambda: all(each.closed for each in by_password))
+            assert not any(each.closed for each in by_token)
+
+            renewed = await connect_to_all('username="dave" password="another"')
+            expiry = ExpireDelegationTokenRequest(hmac=token.hmac, expiry_time_period_ms=-1)
+            assert not (await renewed[0].send(expiry, ExpireDelegationTokenResponse, 1)).error_code
+            await until(lambda: all(each.closed for each in by_token))
+            assert not any(each.closed for each in renewed)
+
+    asyncio.run(run())
 
 
 @pytest.mark.java

@@ -288,6 +288,12 @@ class SaslAuthenticator:
         header: RequestHeader | None,
         pending: Pending | None = None,
     ) -> "EncodedResponse | Pending":
+        is_current = None if reply.identity is None else reply.identity.is_current
+        if is_current is not None and not is_current():
+            # Clients give up after an error response, yet the same password may have been set
+            # again. After a mere disconnect they retry.
+            reason = "the credential was changed or removed during the login"
+            return self._reject(connection, None, reason, self._context.clock.monotonic(), pending)
         session = self._exchange.take(reply)
         lifetime_ms = None if session is None else self._lifetime_ms(session)
         if header is None:
@@ -322,6 +328,7 @@ class SaslAuthenticator:
         self._session = session
         connection.principal = f"User:{identity.name}"
         connection.by_token = identity.by_token
+        connection.is_credential_current = identity.is_current
         connection.max_frame = self._context.max_frame
         connection.min_frame = FRAME_BYTES_MIN
         if log.isEnabledFor(logging.DEBUG):

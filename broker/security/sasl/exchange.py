@@ -19,6 +19,8 @@ class Identity(NamedTuple):
     """Expiry of the credential, in ms since the epoch; None for a password."""
     by_token: bool = False
     """Whether a delegation token was used. Such a client cannot request tokens (KIP-48)."""
+    is_current: Callable[[], bool] | None = None
+    """Returns whether the stored password or delegation token that was used is still valid."""
 
 
 class Reply(NamedTuple):

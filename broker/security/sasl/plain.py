@@ -5,7 +5,8 @@ thread. An unknown user costs the same work, so timing does not reveal which use
 """
 
 import hmac
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.sasl.exchange import AuthenticationFailed, BlockingStep, Identity, Reply
@@ -52,8 +53,11 @@ class PlainMechanism:
     def _check_stored_user(
         self, stored_users: "CredentialCache", name: str, password: str
     ) -> Reply | BlockingStep:
-        if stored_users.is_cached_password(name, password):
-            return _conclude(name, True)
+        def conclude(matched: Sequence[scram.ScramCredential]) -> Reply:
+            return _conclude(name, bool(matched), partial(stored_users.has_all, name, matched))
+
+        if cached := stored_users.cached_matches(name, password):
+            return conclude(cached)
         # An unknown user gets a decoy credential that no password matches.
         credentials = stored_users.for_password(name)
 
@@ -64,10 +68,11 @@ class PlainMechanism:
             ]
 
         def then(matches: list[bool]) -> Reply:
-            for (_, credential), valid in zip(credentials, matches, strict=True):
-                if valid:
-                    stored_users.cache_password(name, password, credential)
-            return _conclude(name, any(matches))
+            pairs = zip(credentials, matches, strict=True)
+            matched = [credential for (_, credential), valid in pairs if valid]
+            if matched:
+                stored_users.cache_password(name, password, matched)
+            return conclude(matched)
 
         return BlockingStep(compute, then)
 
@@ -89,9 +94,9 @@ def _parse(token: bytes) -> tuple[str, str, str]:
     return authorization_id, name, password
 
 
-def _conclude(name: str, valid: bool) -> Reply:
+def _conclude(name: str, valid: bool, is_current: Callable[[], bool] | None = None) -> Reply:
     if not valid:
         raise AuthenticationFailed(
             f"invalid user name or password user={name[:100]!r}", _INVALID_CREDENTIALS
         )
-    return Reply(b"", Identity(name))
+    return Reply(b"", Identity(name, is_current=is_current))

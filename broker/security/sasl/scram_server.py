@@ -5,6 +5,7 @@ the same step as a wrong password.
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.sasl.exchange import AuthenticationFailed, BlockingStep, Identity, Reply
@@ -68,7 +69,8 @@ class ScramServer:
                     f"{scram.ITERATIONS_MIN} "
                     f"user={first.name[:100]!r}"
                 )
-            return self._challenge(credential, Identity(first.name))
+            is_current = partial(self._users.has_all, first.name, [credential])
+            return self._challenge(credential, Identity(first.name, is_current=is_current))
         return self._challenge(self._users.decoy(first.name, self._mechanism), None)
 
     def _begin_with_token(self, token_id: str) -> Reply | BlockingStep:
@@ -76,7 +78,12 @@ class ScramServer:
         token = None if tokens is None else tokens.usable(token_id)
         if tokens is None or token is None:
             return self._challenge(self._users.decoy(token_id, self._mechanism), None)
-        identity = Identity(token.owner_name, token.expiry_ms, by_token=True)
+        identity = Identity(
+            token.owner_name,
+            token.expiry_ms,
+            by_token=True,
+            is_current=lambda: tokens.usable(token_id) is not None,
+        )
         known = tokens.cached_credential(token_id, self._mechanism)
         if known is not None:
             return self._challenge(known, identity)

@@ -119,6 +119,18 @@ def test_a_password_change_closes_sessions(tmp_path: Path) -> None:
         assert try_authenticate(port, "bob", "second", "SCRAM-SHA-512") == "accepted"
 
 
+def test_a_password_change_spares_the_sessions_of_the_new_password(tmp_path: Path) -> None:
+    given, port = settings(sasl_sessions_end_with_password="true")
+    with running_broker(tmp_path / "data", given) as broker:
+        set_password(broker, "bob", "first")
+        with WireClient(port) as old, WireClient(port) as new:
+            authenticate(old, "bob", "first")
+            set_password(broker, "bob", "second")
+            authenticate(new, "bob", "second")
+            assert old.receive_frame() == b""
+            assert new.call(MetadataRequest(topics=[]), MetadataResponse, 1).brokers
+
+
 @pytest.mark.java
 @pytest.mark.parametrize("release", ["4.3", pytest.param("2.3", marks=pytest.mark.long)])
 def test_java_clients_reauthenticate(tmp_path: Path, file_of: FileOf, release: str) -> None:

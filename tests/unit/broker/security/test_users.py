@@ -249,17 +249,18 @@ def test_salts_have_kafkas_format() -> None:
     assert all(salt.decode().isalnum() and 20 <= len(salt) <= 26 for salt in salts)
 
 
-def test_changed_users_are_reported_to_the_callback() -> None:
+def test_only_a_removed_credential_is_reported_to_the_callback() -> None:
     users = CredentialCache(SECRET)
     calls: list[str] = []
-    users.on_change = calls.append
+    users.on_removal = calls.append
     credential = {
         "SCRAM-SHA-256": scram.render_credential(scram.create_credential(SHA_256, "x", b"s", 4096))
     }
     users.entity_changed("a%40b", credential)
     users.entity_changed("a%40b", {**credential, "producer_byte_rate": "1"})
+    assert calls == []
     users.entity_changed("a%40b", {})
     users.entity_changed("<default>", credential)
     users.entity_changed("u/clients/c", credential)
-    assert calls == ["a@b", "a@b"]
+    assert calls == ["a@b"]
     assert list(users) == []

@@ -162,6 +162,7 @@ class FakeConnection:
         self.client_host = "/127.0.0.1"
         self.principal = ANONYMOUS
         self.by_token = False
+        self.is_credential_current: Callable[[], bool] | None = None
         self.client_id = ""
         self.client_id_bytes = b""
         self.client_software = ""
@@ -181,7 +182,7 @@ class FakeConnection:
     def note_rejection(self, text: str) -> None:
         pass
 
-    def close(self, reason: str | None = None) -> None:
+    def close(self, reason: str | None = None, level: int = 0) -> None:
         self.closed = True
 
     def response_ready(self, pending: Pending) -> None:

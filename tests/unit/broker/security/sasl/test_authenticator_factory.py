@@ -19,7 +19,7 @@ from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateReques
 from kavka.protocol.sasl import scram
 from kavka.protocol.sasl.scram import ScramMechanism
 from kavka.runtime.clock import ManualClock
-from tests.unit.broker.security.sasl.harness import FakeConnection, FakeLoop
+from tests.unit.broker.security.sasl.harness import FakeConnection
 
 MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
 ENDPOINT = Endpoint("SASL", "SASL_PLAINTEXT", "127.0.0.1", 9093)
@@ -142,35 +142,3 @@ def test_users_received_before_the_first_authentication_are_kept(
     subject._user_changed("late", {"SCRAM-SHA-256": scram.render_credential(credential)})
     assert sorted(subject.users) == ["early", "late"]
     assert not authenticates(subject, "early", "pw")  # only by SCRAM
-
-
-def test_a_password_change_can_close_sessions(
-    make_logins: Callable[[dict[str, str]], Authentication],
-) -> None:
-    subject = make_logins({"sasl.sessions.end.with.password": "true"})
-    credential = scram.create_credential(ScramMechanism.SHA_256, "pw", b"salt", 4096)
-    stored = {"SCRAM-SHA-256": scram.render_credential(credential)}
-    subject._user_changed("bob", stored)
-    closed: list[str] = []
-
-    class Session:
-        def __init__(self, name: str, by_token: bool = False) -> None:
-            self.name, self.principal, self.by_token = name, f"User:{name}", by_token
-
-        def close(self, reason: str, level: int) -> None:
-            assert "password" in reason
-            closed.append(self.name)
-
-    subject._connections = cast(Any, [Session("bob"), Session("alice"), Session("bob", True)])
-    assert list(subject.users) == ["bob"]
-
-    real = subject._loop
-    loop = FakeLoop(cast(ManualClock, subject._clock))
-    subject._loop = cast(asyncio.AbstractEventLoop, loop)
-    subject._user_changed("bob", {**stored, "producer_byte_rate": "1"})
-    assert not loop.timers
-    subject._user_changed("bob", {})
-    assert closed == [], "the user who changed the password must get the response first"
-    loop.advance(1.0)
-    assert closed == ["bob"]
-    subject._loop = real

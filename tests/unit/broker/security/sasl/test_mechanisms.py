@@ -249,4 +249,4 @@ def test_a_password_replaced_during_verification_is_not_cached() -> None:
     new = scram.create_credential(SHA_256, "new", b"salt", 4096)
     users.entity_changed("bob", {"SCRAM-SHA-256": scram.render_credential(new)})
     step.then(result)
-    assert not users.is_cached_password("bob", "bob's")
+    assert not users.cached_matches("bob", "bob's")
