@@ -5,7 +5,7 @@ import base64
 import json
 import signal
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -28,10 +28,16 @@ from kavka.wire_client import BrokerAddress, BrokerUnavailable, RequestTimedOut
 from tests.clients.sasl.conftest import PLAIN_MODULE, UNSECURED, set_password
 from tests.support.broker_process import free_port, running_broker
 from tests.support.cli import kavka
+from tests.support.kafka_node import KafkaNode
+from tests.support.kafka_process import running_kafka
 from tests.support.secured import sasl_address
+from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 LIFETIME = 3.0
 SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule"
+LISTED_BOB = {
+    "listener.name.sasl_plaintext.plain.sasl.jaas.config": f'{PLAIN_MODULE} required user_bob="pw";'
+}
 
 
 def short_sessions():
@@ -204,9 +210,41 @@ def test_a_throttled_producer_outlasts_its_session(broker, tmp_path):
     "more", [{"compatibility": "1.1.0"}, {"connections.max.reauth.ms": "1500"}], ids=str
 )
 def test_renewals_at_an_old_compatibility_level_or_near_the_rate_limit(tmp_path, more):
-    settings = short_sessions() | more
-    settings["listener.name.sasl_plaintext.plain.sasl.jaas.config"] = (
-        f'{PLAIN_MODULE} required user_bob="pw";'
-    )
-    with running_broker(tmp_path / "data", settings) as running:
+    with running_broker(tmp_path / "data", short_sessions() | LISTED_BOB | more) as running:
         asyncio.run(keep_busy(running, login(), 1.2 * LIFETIME))
+
+
+@pytest.mark.long
+@pytest.mark.java
+@needs_zookeeper
+@pytest.mark.parametrize("release", ["1.1", "2.3", "4.3"])
+def test_logins_and_renewals_at_kafka(tmp_path, release):
+    """Kafka 1.1 knows neither the lifetime nor the request version that reports it."""
+    sasl = f",SASL_PLAINTEXT://127.0.0.1:{free_port()}"
+    own = LISTED_BOB | {"sasl.enabled.mechanisms": "PLAIN", "connections.max.reauth.ms": "3000"}
+    with ExitStack() as stack:
+        if release == "4.3":
+            protocols = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT"
+            kafka = KafkaNode(tmp_path, own | {"listener.security.protocol.map": protocols})
+            kafka.settings["listeners"] += sasl
+            kafka.settings["advertised.listeners"] += sasl
+            stack.callback(kafka.kill)
+            kafka.launch()
+        else:
+            (tmp_path / "zookeeper").mkdir()
+            zookeeper = stack.enter_context(running_zookeeper(tmp_path / "zookeeper"))
+            own["zookeeper.connect"] = zookeeper.chroot()
+            own["listeners"] = f"PLAINTEXT://127.0.0.1:{free_port()}{sasl}"
+            kafka = stack.enter_context(running_kafka(release, tmp_path, own))
+
+        async def responds():
+            with suppress(BrokerUnavailable), await connect(kafka, login()) as client:
+                return (await ask(client)).brokers
+
+        async def run():
+            with await connect(kafka, login()) as idle:
+                await keep_busy(kafka, login(), 2.2 * LIFETIME)
+                assert (await ask(idle)).brokers
+
+        kafka.wait_for("Kafka to respond", lambda: asyncio.run(responds()))
+        asyncio.run(run())
