@@ -370,7 +370,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._renew_at = now
 
     def _renew_if_drained(self) -> None:
-        # A failed login closes the connection, which must not cost an earlier request its response.
+        # Behind a waiting request the login could time out, and take that request with it.
         if not self._calls and self._renewal is None:
             self._renewal = start_logged(self._renew(), self._loop)
 

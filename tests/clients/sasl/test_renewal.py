@@ -152,6 +152,7 @@ def test_a_request_may_wait_longer_than_a_session_lasts(broker):
             await asyncio.sleep(0.6 * LIFETIME)
             await ask(client, timeout=0.6 * LIFETIME)  # the time in the queue does not count
             assert waiting.result().responses
+            await ask(client)
 
     asyncio.run(run())
 
