@@ -320,7 +320,7 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._correlation_id = 0 if number == _LAST_CORRELATION_ID else number + 1
         frame = encode_request(key, version, number, self._client_id, request)
         if timeout is None:
-            timeout = self._timeout
+            timeout = self._renewal_timeout() if is_sasl and self._held else self._timeout
         call = _Call(key, _is_transfer(request), version, number, timeout, on_body, on_failure)
         now = self._loop.time()
         awaits_renewal = bool(self._held) or now >= self._renew_at
@@ -349,7 +349,8 @@ class BrokerClient(asyncio.BufferedProtocol):
     async def authenticate_version(self) -> int:
         """Return the version of SaslAuthenticate to use. The first call must precede the login."""
         if self._authenticate_version is None:
-            own_id, self._client_id = self._client_id, LOGIN_CLIENT_ID
+            own_id = self._client_id
+            self._client_id = LOGIN_CLIENT_ID  # for this one request, which is encoded at once
             offer = self.send(ApiVersionsRequest(), ApiVersionsResponse, 0)
             self._client_id = own_id
             highest = {each.api_key: each.max_version for each in (await offer).api_keys}
@@ -374,13 +375,17 @@ class BrokerClient(asyncio.BufferedProtocol):
         if not self._calls and self._renewal is None:
             self._renewal = start_logged(self._renew(), self._loop)
 
+    def _renewal_timeout(self) -> float:
+        """Return the first held request's timeout, because the login waits in its place."""
+        call, _ = self._held[0]
+        return call.timeout
+
     async def _renew(self) -> None:
         """Authenticate again, and then send the held requests."""
         assert self._handshake is not None
         await asyncio.sleep(self._session_started + _RENEWAL_INTERVAL_MIN - self._loop.time())
         try:
-            # A caller with a short timeout must notice a silent broker as early as usual.
-            async with asyncio.timeout(min(call.timeout for call, _ in self._held)):
+            async with asyncio.timeout(self._renewal_timeout()):
                 await self._handshake(self)
         except TimeoutError:
             self._finish(RequestTimedOut(f"broker {self.address}: re-authentication timed out"))
@@ -389,7 +394,6 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._finish(error)
             return
         self._renewal = None
-        self._cancel_timer()  # it has the login's deadline, which may be later than the next one
         held, self._held = self._held, []
         for call, frame in held:
             self._transmit(call, frame, self._loop.time())
@@ -536,16 +540,13 @@ class BrokerClient(asyncio.BufferedProtocol):
             reason += f" after {received} bytes of its response"
         self._finish(RequestTimedOut(f"broker {self.address}: {reason}"))
 
-    def _cancel_timer(self) -> None:
-        if self._timer is not None:
-            self._timer.cancel()
-            self._timer = None
-
     def _finish(self, error: Exception) -> None:
         if self.closed:
             return
         self.closed = True
-        self._cancel_timer()
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         if self._renewal is not None:
             self._renewal.cancel()
         if self._transport is not None:

@@ -189,6 +189,28 @@ def test_a_renewal_at_a_silent_broker_ends_with_the_timeout_of_the_request(broke
         broker.process.send_signal(signal.SIGCONT)
 
 
+def test_a_renewal_waits_as_long_as_the_first_request_would(broker):
+    """Neither the connection's timeout nor that of a later request cuts the wait short."""
+
+    async def run():
+        with await connect(broker, login()) as client:
+            await asyncio.sleep(0.6 * LIFETIME)
+            # Shortened only now, so that the first login cannot time out on a busy machine.
+            client._timeout = 0.2
+            client._timer.cancel()
+            client._timer = None
+            broker.process.send_signal(signal.SIGSTOP)
+            requests = asyncio.gather(ask(client, timeout=60), ask(client, timeout=0.2))
+            await asyncio.sleep(1)
+            broker.process.send_signal(signal.SIGCONT)
+            await requests
+
+    try:
+        asyncio.run(run())
+    finally:
+        broker.process.send_signal(signal.SIGCONT)
+
+
 def test_a_throttled_producer_outlasts_its_session(broker, tmp_path):
     """The broker reads the second record only after the first session has expired."""
     set_password(broker, "slow", "pw")
