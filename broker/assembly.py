@@ -15,7 +15,7 @@ from kavka.broker.context import Broker
 from kavka.broker.network.listener_registration import ListenerRegistration
 from kavka.broker.network.socket_server import SocketServer
 from kavka.broker.quotas.manager import QuotaManager
-from kavka.broker.requests.dispatch import console_versions
+from kavka.broker.requests.apis import console_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.authorizer_factory import enforce_allowed_principals, open_authorizer
 from kavka.broker.security.tls.reloader import TlsReloader

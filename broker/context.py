@@ -10,9 +10,10 @@ from kavka.broker.coordination.on_demand import OnDemandCoordinator
 from kavka.broker.fetch.repeats import RepeatedFetches
 from kavka.broker.fetch.sessions import FetchSessions
 from kavka.broker.fetch.waiting import WaitingFetches
+from kavka.broker.requests.apis import client_versions, features, has_topic_ids
 from kavka.broker.requests.conversions import Conversions
 from kavka.broker.requests.deferred import run_in_background
-from kavka.broker.requests.dispatch import Dispatcher, client_versions, features, has_topic_ids
+from kavka.broker.requests.dispatch import Dispatcher
 from kavka.broker.statistics.counters import ApiCounter
 from kavka.broker.synced_topics import SyncedTopics
 from kavka.broker.transactions.verification import TransactionVerifier

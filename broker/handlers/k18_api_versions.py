@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network import lanes
-from kavka.broker.requests.dispatch import console_versions
+from kavka.broker.requests.apis import console_versions
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.keys import CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID

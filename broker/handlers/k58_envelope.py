@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.broker.console_host.trust import is_from_cluster, metadata_listener
 from kavka.broker.requests.admin_fence import StaleConnection
-from kavka.broker.requests.dispatch import console_versions
+from kavka.broker.requests.apis import console_versions
 from kavka.broker.requests.forwarded import AdminClientConnection, ForwardedConnection
 from kavka.broker.requests.request import Disconnect, Raw
 from kavka.broker.security.authorization import checks_acls

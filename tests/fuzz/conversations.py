@@ -7,7 +7,7 @@ learn such ids and then send the related requests, in or out of order.
 import random
 from typing import Any, Final
 
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.schema import Message

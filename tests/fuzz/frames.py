@@ -5,7 +5,7 @@ import struct
 from collections.abc import Callable
 from typing import Final
 
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.errors import MalformedFrame
 from kavka.protocol.primitives import uvarint

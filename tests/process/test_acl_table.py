@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.broker.security.authorization import (
     AUTHORIZED_OPERATIONS_OMITTED,
     Operation,

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.protocol.messages.k00_produce import ProduceRequest
 from kavka.protocol.messages.k03_metadata import MetadataRequest
 from kavka.protocol.messages.k10_find_coordinator import FindCoordinatorRequest

@@ -174,7 +174,7 @@ def test_without_proc_only_a_supervisors_own_child_gets_sighup(monkeypatch, is_c
     def missing(*_):
         raise FileNotFoundError
 
-    monkeypatch.setattr(platform, "open", missing, raising=False)
+    monkeypatch.setattr(platform.signals, "open", missing, raising=False)
     with subprocess.Popen(["sleep", "60"], preexec_fn=as_in_a_terminal) as child:
         SupervisedProcess(child.pid, child if is_child else None).ask_to_stop()
     assert child.returncode == -number

@@ -13,7 +13,7 @@ from kavka.broker.handlers import (
     k39_renew_delegation_token,
     k40_expire_delegation_token,
 )
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.broker.security.acl.model import Operation, PatternType
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode

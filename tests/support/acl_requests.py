@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.security.authorization import CLUSTER_NAME, Operation, Resource
 from kavka.protocol import keys
 from kavka.protocol.messages import k03_metadata as k03

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.server import Server, StartupError
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError

@@ -28,7 +28,7 @@ def test_a_failed_relaunch_is_retried_while_the_other_brokers_run(monkeypatch):
         return await create_process("sh", "-c", script, **options)
 
     monkeypatch.setattr(asyncio, "create_subprocess_exec", launch)
-    monkeypatch.setattr(platform, "STOP_SIGNALS", ())
+    monkeypatch.setattr(platform.signals, "STOP_SIGNALS", ())
     monkeypatch.setattr(supervisor, "_BACKOFF", 0.01)
     assert asyncio.run(running.run()) == 0
     assert launches == [1, 101, 101, 101]

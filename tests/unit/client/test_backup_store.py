@@ -38,7 +38,7 @@ def test_each_file_is_pinned_without_a_descriptor_until_it_is_synced(tmp_path):
 
 
 def test_files_beyond_the_limit_of_pins_are_still_saved(tmp_path, monkeypatch):
-    monkeypatch.setattr(platform, "_PINS_MAX", 5)
+    monkeypatch.setattr(platform.files, "_PINS_MAX", 5)
     store = Store(tmp_path, Manifest("cluster"))
     write_twice(store)
     assert pins(store) <= 5

@@ -84,5 +84,5 @@ def test_there_is_no_other_writer():
     assert found == {
         "kavka/runtime/atomic_file.py",
         "storage/fs.py",  # the logs' own files
-        "kavka/runtime/platform.py",  # the sync calls behind both
+        "kavka/runtime/platform/files.py",  # the sync calls behind both
     }

@@ -78,14 +78,14 @@ def test_send_file_copies_from_a_file_system_without_sendfile(fd, monkeypatch, c
     def send(sock, offset):
         return platform.send_file(sock.fileno(), fd, offset, len(DATA) - offset)
 
-    monkeypatch.setattr(platform, "_HAS_SENDFILE", True)
+    monkeypatch.setattr(platform.sockets, "_HAS_SENDFILE", True)
     monkeypatch.setattr(os, "sendfile", reject, raising=False)
     assert transfer(send) == DATA
     assert rejected
 
 
 def test_an_empty_probe_before_the_end_of_the_file_means_not_cached(fd, monkeypatch):
-    monkeypatch.setattr(platform, "_RWF_NOWAIT", 8)
+    monkeypatch.setattr(platform.files, "_RWF_NOWAIT", 8)
     monkeypatch.setattr(os, "preadv", lambda *_: 0, raising=False)
     assert not platform.is_cached(fd, len(DATA) - 1)
     assert platform.is_cached(fd, len(DATA))
@@ -163,7 +163,7 @@ def test_sync_falls_back_to_fsync_on_a_volume_without_full_sync(fd, monkeypatch)
         raise OSError(errno.ENOTSUP, "unsupported")
 
     synced = []
-    monkeypatch.setattr(platform, "_F_FULLFSYNC", 51)
+    monkeypatch.setattr(platform.files, "_F_FULLFSYNC", 51)
     monkeypatch.setattr(fcntl, "fcntl", unsupported)
     monkeypatch.setattr(os, "fsync", synced.append)
     platform.sync_data(fd)

@@ -8,7 +8,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGES = ("broker", "config", "kavka", "management", "protocol", "replication", "storage")
-PLATFORM = "kavka/runtime/platform.py"
+PLATFORM = "kavka/runtime/platform/"
 
 # Lists of what is allowed, so that a new name needs a decision. Check the "Availability" note in
 # Python's documentation before adding one: it must exist on Linux, macOS and Windows.
@@ -114,7 +114,7 @@ def test_optional_facilities_are_used_only_through_the_platform_module():
     for package in PACKAGES:
         for path in (ROOT / package).rglob("*.py"):
             name, source = path.relative_to(ROOT).as_posix(), path.read_text(encoding="utf-8")
-            if name != PLATFORM and relevant.search(source):
+            if not name.startswith(PLATFORM) and relevant.search(source):
                 found[name] = optional_facilities(source) - EXCEPTIONS.get(name, set())
     assert EXCEPTIONS.keys() <= found.keys()
     direct = {name: uses for name, uses in found.items() if uses}

@@ -9,7 +9,7 @@ import pytest
 
 from kavka.broker.coordination.on_demand import OnDemandCoordinator
 from kavka.broker.groups.offsets.committed import CommittedOffset
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k08_offset_commit as k08
 from kavka.protocol.messages import k09_offset_fetch as k09

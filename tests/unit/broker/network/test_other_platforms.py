@@ -18,7 +18,7 @@ from .conftest import ENDPOINT, Command, Network, frame
 def test_responses_arrive_whole_without_sendmsg(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(platform, "_HAS_SENDMSG", False)
+    monkeypatch.setattr(platform.sockets, "_HAS_SENDMSG", False)
     monkeypatch.setattr(platform, "MSG_MORE", 0)
     monkeypatch.setattr(socket.socket, "sendmsg", None, raising=False)
     client, _ = network.client(tcp=True)
@@ -53,6 +53,7 @@ def test_windows_reports_an_exclusive_port_as_taken(monkeypatch: pytest.MonkeyPa
             raise OSError(errno.EACCES, "forbidden")
 
     monkeypatch.setattr(platform, "WINDOWS", True)
+    monkeypatch.setattr(platform.sockets, "WINDOWS", True)
     admission = Admission(AdmissionLimits(), ManualClock())
     listener = Listener(ENDPOINT, Network().manager, admission, open_socket=Denied)
     with pytest.raises(ListenError, match="taken by another process or reserved") as raised:

@@ -9,7 +9,7 @@ import pytest
 from kavka.broker.context import Broker
 from kavka.broker.network.admission import Admission, AdmissionLimits
 from kavka.broker.quotas.manager import QuotaManager, bandwidths
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k19_create_topics import (

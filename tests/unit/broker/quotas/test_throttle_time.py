@@ -4,7 +4,7 @@ import pytest
 
 from kavka.broker.fetch.encoding import encode_response
 from kavka.broker.quotas.quotas import with_throttle
-from kavka.broker.requests.dispatch import HANDLERS
+from kavka.broker.requests.apis import HANDLERS
 from kavka.broker.requests.request import Raw
 from kavka.protocol import codec, keys
 from kavka.protocol.messages.k00_produce import (

@@ -9,13 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kavka.broker.requests import dispatch
-from kavka.broker.requests.dispatch import (
-    HANDLERS,
-    NOT_SUPPORTED,
-    PRIVATE_HANDLERS,
-    Dispatcher,
-    offered_versions,
-)
+from kavka.broker.requests.apis import HANDLERS, NOT_SUPPORTED, PRIVATE_HANDLERS, offered_versions
+from kavka.broker.requests.dispatch import Dispatcher
 from kavka.broker.requests.request import Disconnect, Pending, Raw, RequestFailed
 from kavka.config.broker import BrokerConfig
 from kavka.protocol import codec, headers, keys

@@ -9,7 +9,7 @@ import pytest
 
 from kavka import __version__
 from kavka.broker.embed import EmbeddedBroker
-from kavka.broker.requests.dispatch import PRIVATE_HANDLERS
+from kavka.broker.requests.apis import PRIVATE_HANDLERS
 from kavka.protocol import headers, keys
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k10_find_coordinator import (

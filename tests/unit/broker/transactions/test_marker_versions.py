@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.transactions.marker_transport import NetworkMarkerChannel
 from kavka.broker.transactions.marker_writer import TxnMarker
 from kavka.protocol.messages.k18_api_versions import ApiVersion, ApiVersionsResponse

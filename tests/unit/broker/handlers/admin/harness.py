@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.config_admin import ConfigAdmin
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.requests.request import Pending
 from kavka.broker.requests.time_slicing import SlicedWork, run_slice
 from kavka.broker.security.authentication import Authentication

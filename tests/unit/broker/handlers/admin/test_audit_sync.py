@@ -13,8 +13,9 @@ import pytest
 
 from kavka.audit import files
 from kavka.audit.log import audit_console_user
+from kavka.broker.requests.apis import HANDLERS
 from kavka.broker.requests.deferred import respond_after
-from kavka.broker.requests.dispatch import AUDITED, HANDLERS
+from kavka.broker.requests.dispatch import AUDITED
 from kavka.broker.requests.request import Pending
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k19_create_topics as k19

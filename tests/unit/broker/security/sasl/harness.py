@@ -10,7 +10,8 @@ from typing import Any, cast
 from kavka.audit.log import ANONYMOUS
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.network.connection import Connection
-from kavka.broker.requests.dispatch import Dispatcher, offered_versions
+from kavka.broker.requests.apis import offered_versions
+from kavka.broker.requests.dispatch import Dispatcher
 from kavka.broker.requests.request import Disconnect, Pending
 from kavka.broker.security.sasl.authenticator import ListenerPolicy, SaslAuthenticator, SaslContext
 from kavka.broker.security.sasl.exchange import Mechanism

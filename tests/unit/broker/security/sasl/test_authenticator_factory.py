@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from kavka.broker.network.connection import Connection
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint

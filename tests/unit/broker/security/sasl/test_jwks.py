@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
-from kavka.broker.requests.dispatch import client_versions
+from kavka.broker.requests.apis import client_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.sasl.jwks import JwksCache, JwksError
 from kavka.config.broker import BrokerConfig

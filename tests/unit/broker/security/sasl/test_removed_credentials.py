@@ -4,7 +4,7 @@ import base64
 
 import pytest
 
-from kavka.broker.requests.dispatch import offered_versions
+from kavka.broker.requests.apis import offered_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.tokens import DelegationTokenCache, Principal
 from kavka.config.broker import BrokerConfig
