@@ -9,7 +9,7 @@ import pytest
 
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.storage.loading import losses
-from kavka.storage.log.truncation import truncate_fully
+from kavka.storage.log.truncation import truncate, truncate_fully
 from kavka.storage.maintenance.retention import expire
 from kavka.storage.names import REPLACED_SUFFIX
 from tests.support.logs import DAY_MS, PartitionDir, append, read_values
@@ -173,6 +173,25 @@ def test_a_crash_does_not_complete_the_swap_of_a_log_that_was_emptied(tmp_path):
     cleaning.clean(on_loop=empty_once_the_swap_has_begun)
     recovered = PartitionDir(str(crashed), cleanup_policy=("compact",)).open(clean=False)
     assert contents(recovered) == contents(log) == {0: (b"other", b"new")}
+
+
+def test_a_crash_does_not_complete_the_swap_of_records_that_were_truncated(tmp_path):
+    cleaning = compactable(tmp_path / "live")
+    log, crashed = cleaning.log, tmp_path / "crashed"
+    expected = {0: contents(log)[0], 1: (b"other", b"new")}
+
+    def truncate_once_the_swap_has_begun(work):
+        result = work()
+        if log.swap is not None and not crashed.exists():
+            truncate(log, 1)
+            put(log, (b"other", b"new"))
+            log.flush()
+            shutil.copytree(log.directory, crashed)
+        return result
+
+    cleaning.clean(on_loop=truncate_once_the_swap_has_begun)
+    recovered = PartitionDir(str(crashed), cleanup_policy=("compact",)).open(clean=False)
+    assert contents(recovered) == contents(log) == expected
 
 
 def test_the_swap_of_a_deleted_log_leaves_its_successors_segments_alone(tmp_path):

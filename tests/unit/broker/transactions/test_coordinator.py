@@ -447,8 +447,10 @@ def test_marker_waits_for_a_partition_leader() -> None:
     decided(harness, P0)
     harness.timers.advance(3_600)
     assert harness.leaders.written == []
+    assert harness.state() == "PrepareCommit"
     harness.leaders.leaders[P0] = ME
     harness.timers.advance(RETRY_SECONDS)
+    assert harness.leaders.written == [Written(ME, TxnMarker(1001, 0, True, 5), frozenset({P0}))]
     assert harness.state() == "CompleteCommit"
 
 

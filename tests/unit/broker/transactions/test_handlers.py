@@ -112,6 +112,16 @@ def producer(connection: TransactionClient, name: str) -> TransactionalProducer:
 # -- InitProducerId -------------------------------------------------------------------------------
 
 
+def test_a_request_before_the_state_topic_exists_makes_the_producer_find_its_coordinator() -> None:
+    with (
+        EmbeddedBroker(SETTINGS) as broker,
+        TransactionClient(int(broker.bootstrap.rpartition(":")[2])) as connection,
+    ):
+        producer = TransactionalProducer(connection, "early")
+        assert producer.request_init().error_code == ErrorCode.NOT_COORDINATOR
+        assert producer.end(committed=True) is ErrorCode.NOT_COORDINATOR
+
+
 @pytest.mark.parametrize("version", range(6))
 def test_each_idempotent_producer_gets_a_new_producer_id(
     connection: TransactionClient, version: int

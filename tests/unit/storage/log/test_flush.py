@@ -1,6 +1,7 @@
 """Group commit, the thread pool and the limit on open files."""
 
 import os
+import random
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -14,6 +15,7 @@ from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.flush import Flusher, FlushJob
 from kavka.storage.open_files import OpenFiles
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, read_values
+from tests.support.power_loss_fs import PowerLossFileSystem
 
 
 class ManualLoop:
@@ -306,6 +308,21 @@ def test_a_flush_syncs_segments_indexes_epochs_and_directories(tmp_path: Path) -
     assert fs.synced == ["00000000000000000001.log"]
 
 
+def test_a_flush_does_not_cover_records_that_are_appended_while_it_runs() -> None:
+    fs = PowerLossFileSystem()
+    log = PartitionDir("/orders-0", fs).open()
+    append(log, "before")
+    job = log.begin_flush()
+    job.run()
+    append(log, "during")
+    log.finish_flush(job)
+    assert log.recovery_point == 1
+    log.flush()
+    for seed in range(10):
+        after = PartitionDir("/orders-0", fs.crash(random.Random(seed))).open(clean=False)
+        assert read_values(after) == {0: "before", 1: "during"}
+
+
 # -- thread pool ----------------------------------------------------------------------------
 
 
@@ -454,6 +471,23 @@ def test_a_request_does_not_wait_for_a_deferred_flush() -> None:
         loop.turn()
     flusher.resume(log)
     assert (log.begun, log.flushed, workers.jobs) == (2, 1, [])
+
+
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_deferred_flush_does_not_overlap_a_requested_one(has_begun: bool) -> None:
+    loop, workers, log = ManualLoop(), ManualWorkers(), Counted()
+    flusher = Flusher(loop, lambda _: workers)
+    notified: list[int] = []
+    log.end = 1
+    flusher.request(log, lambda: notified.append(log.flushed))
+    if has_begun:
+        loop.turn()
+    assert flusher.defer(log) is None
+    loop.turn()
+    assert log.begun == 1
+    workers.work()
+    loop.turn()
+    assert notified == [1]
 
 
 def test_a_roll_truncates_no_new_file(tmp_path, monkeypatch) -> None:

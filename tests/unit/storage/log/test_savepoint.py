@@ -6,6 +6,7 @@ import os
 import random
 import threading
 import tracemalloc
+from contextlib import suppress
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -18,7 +19,7 @@ from kavka.storage.log.savepoint import SAVEPOINT_FILES
 from kavka.storage.log.truncation import prepare_truncation, truncate
 from kavka.storage.producers.entry import ProducerEntry
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
-from tests.support.power_loss_fs import PowerLossFileSystem
+from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.cleaner_support import end_transaction
 from tests.unit.storage.manager_support import A0, Disks
 from tests.unit.storage.recovery_support import CountingFileSystem, change, fill
@@ -64,6 +65,22 @@ def test_a_truncation_that_a_power_loss_tears_leaves_no_damage():
     for seed in range(60):
         log = PartitionDir("/orders-0", home.fs.crash(random.Random(seed))).open(clean=False)
         assert [*read_values(log)] == [*range(log.log_end_offset)]
+
+
+def test_a_power_loss_at_any_step_of_a_truncation_leaves_no_damage():
+    finished, calls = False, 0
+    while not finished:
+        calls += 1
+        home = PartitionDir("/orders-0", PowerLossFileSystem())
+        fill(log := home.open(), 20, 1_000)
+        savepoint(log)
+        home.fs.kill_at = home.fs.calls + calls
+        with suppress(Killed):
+            finished = truncate(log, 5)
+        for seed in range(10):
+            log = PartitionDir("/orders-0", home.fs.crash(random.Random(seed))).open(clean=False)
+            assert log.log_end_offset >= 5
+            assert [*read_values(log)] == [*range(log.log_end_offset)]
 
 
 def test_a_kill_after_a_clean_start_reads_only_the_tail(home):
