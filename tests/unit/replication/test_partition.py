@@ -13,9 +13,24 @@ from hypothesis.stateful import (
 )
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import Record, read_header, set_sync_flag
+from kavka.protocol.records.legacy import build_message_set
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, NO_LEADER
 from kavka.replication.partitions.isr import IsrChange, StoredState
+from kavka.replication.partitions.partition import ACKS_ALL, NO_EPOCH, Partition
+from kavka.storage.log.truncation import truncate_fully
+from tests.support.logs import PartitionDir, append, batch, topic_config
 from tests.support.partitions import LAG_MAX, ME, Case
 from tests.support.scale import scaled
+from tests.unit.storage.recovery_support import change as overwrite
+
+
+def error_of(call, *arguments) -> ErrorCode:
+    try:
+        call(*arguments)
+    except KafkaError as error:
+        return error.code
+    return ErrorCode.NONE
 
 
 def test_the_high_watermark_follows_the_log_end_with_an_isr_of_one() -> None:
@@ -333,6 +348,124 @@ def test_a_replica_that_lost_records_leaves_the_elr() -> None:
     assert case.partition.remove_from_isr(2) == IsrChange((1,), 6, 1, 0, (3,))
 
 
+def test_the_elr_is_kept_below_min_isr_and_cleared_once_the_minimum_is_lowered() -> None:
+    case = Case(isr=(1,), min_isr=2)
+    case.partition.assign([1, 2, 3], (1,), 1, 0, (2,))
+    case.partition.become_leader(6)
+    assert case.partition.shrink_isr() is None
+    case.log.config.min_insync_replicas = 1
+    case.partition.config_changed()
+    case.append()
+    assert case.high == 0, "broker 2 can still be elected"
+    change = case.partition.shrink_isr()
+    assert change == IsrChange((1,), 6, 1, 0, ())
+    case.partition.isr_written(change, 1)
+    case.partition.advance_high_watermark()
+    assert case.high == 1
+
+
+def test_a_follower_that_lost_all_records_leaves_the_isr_only_once() -> None:
+    case = Case(end=3, high=3)
+    assert not case.partition.has_lost_records(2), "it has not fetched yet"
+    case.fetch(2, 0)
+    assert case.partition.has_lost_records(2)
+    case.partition.isr_written(case.partition.remove_from_isr(2), 1)
+    assert not case.partition.has_lost_records(2)
+
+
+def test_a_member_of_the_isr_is_not_added_again() -> None:
+    case = Case()
+    case.fetch(2, 0)
+    assert not case.partition.should_join_isr(2)
+
+
+def test_a_follower_outside_the_isr_does_not_carry_the_high_watermark_past_a_member() -> None:
+    case = Case(isr=(1, 2))
+    case.append(5)
+    case.fetch(3, 5)
+    case.fetch(2, 2)
+    assert case.high == 2
+
+
+def test_a_waiting_write_does_not_fail_while_an_expansion_restores_min_isr() -> None:
+    case = Case(isr=(1,), min_isr=2)
+    check = case.partition.require_min_isr_after_append
+    assert error_of(check) is ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
+    case.fetch(2, 0)
+    case.partition.expand_isr(2)
+    assert error_of(check) is ErrorCode.NONE
+
+
+def test_the_high_watermark_waits_for_a_follower_that_an_adopted_state_adds() -> None:
+    case = Case(isr=(1,))
+    assert case.partition.adopt(StoredState(ME, 5, (1, 2), 4))
+    case.append()
+    assert case.high == 0
+    case.fetch(2, 1)
+    assert case.high == 1
+
+
+def test_the_high_watermark_does_not_wait_for_a_follower_that_an_adopted_state_omits() -> None:
+    case = Case(isr=(1, 2))
+    case.fetch(2, 0)
+    assert case.partition.adopt(StoredState(ME, 5, (1,), 4))
+    case.append()
+    assert case.high == 1
+
+
+def test_no_stored_state_is_adopted_while_a_change_is_being_written() -> None:
+    case = Case(isr=(1, 2))
+    case.fetch(3, 0)
+    case.partition.expand_isr(3)
+    assert not case.partition.adopt(StoredState(ME, 5, (1,), 4))
+    assert case.partition.isr.members == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("epoch", "code"), [(5, ErrorCode.FENCED_LEADER_EPOCH), (7, ErrorCode.UNKNOWN_LEADER_EPOCH)]
+)
+def test_a_follower_checks_the_clients_leader_epoch_first(epoch, code) -> None:
+    partition = Case().partition
+    partition.become_follower(2, 6)
+    assert error_of(partition.require_leader, epoch) is code
+    assert error_of(partition.require_follower, epoch) is code
+
+
+@pytest.mark.parametrize("epoch", [NO_EPOCH, 6])
+def test_a_follower_serves_consumers_only_while_it_has_a_leader_and_a_replica(epoch) -> None:
+    partition = Case().partition
+    partition.become_follower(0, 6)
+    assert error_of(partition.require_follower, epoch) is ErrorCode.NONE
+    partition.become_follower(NO_LEADER, 6)
+    assert error_of(partition.require_follower, epoch) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+    partition.become_follower(0, 6)
+    partition.mark_deleted(elsewhere=True)
+    assert error_of(partition.require_follower, epoch) is ErrorCode.NOT_LEADER_OR_FOLLOWER
+
+
+def test_a_stopped_replica_proposes_no_isr() -> None:
+    case = Case()
+    case.append()
+    case.clock.advance(LAG_MAX + 1)
+    case.partition.mark_deleted(elsewhere=True)
+    assert case.partition.shrink_isr() is None
+
+
+def test_an_elected_replica_keeps_a_log_that_was_to_be_replaced() -> None:
+    partition = Case().partition
+    partition.become_follower(2, 6)
+    partition.repair.begin_replacement(0)
+    partition.become_leader(7)
+    assert not partition.repair.is_outdated
+
+
+@pytest.mark.parametrize("offset", [-2, 4])
+def test_records_are_deleted_only_up_to_a_valid_offset(offset) -> None:
+    case = Case(end=5, high=3)
+    assert error_of(case.partition.delete_records_before, offset) is ErrorCode.OFFSET_OUT_OF_RANGE
+    assert case.log.log_start_offset == 0
+
+
 class Store:
     """A model of the state znode, with conditional writes."""
 
@@ -522,3 +655,125 @@ def test_a_leader_that_missed_an_epoch_forgets_its_followers_offsets() -> None:
     assert case.high == 0
     case.fetch(2, 3)
     assert case.high == 3
+
+
+# -- on a real log --------------------------------------------------------------------------
+
+
+def leader_on_disk(path, replicas=(ME,), topic="orders", **settings) -> Partition:
+    home = PartitionDir(str(path / f"{topic}-0"), **settings)
+    partition = Partition(topic, bytes(16), 0, ME, home.open(), home.clock)
+    partition.assign(replicas, replicas, 1, 0)
+    partition.become_leader(5)
+    return partition
+
+
+def follow(partition: Partition, isr, eligible=()) -> None:
+    partition.assign([1, 2, 3], isr, 1, 1, eligible)
+    partition.become_follower(2, partition.leader_epoch + 1)
+
+
+def finish_flush(partition: Partition, job) -> None:
+    job.run()
+    partition.log.finish_flush(job)
+    partition.note_flush()
+    partition.advance_high_watermark()
+
+
+def test_the_rules_for_records_follow_the_topics_config(tmp_path) -> None:
+    partition = leader_on_disk(tmp_path)
+    header, records = batch("v" * 200)
+    assert partition.append_rules.try_fast_path(records, header.max_timestamp, 9)
+    partition.log.update_config(topic_config(max_message_bytes=100))
+    assert not partition.append_rules.try_fast_path(records, header.max_timestamp, 9)
+
+
+@pytest.mark.parametrize("has_flag", [False, True], ids=["flush.messages", "sync flag"])
+def test_the_only_replica_acknowledges_a_synced_write_after_its_own_flush(tmp_path, has_flag):
+    settings = {} if has_flag else {"flush_messages": 1}
+    partition = leader_on_disk(tmp_path, topic=GROUP_METADATA_TOPIC, **settings)
+
+    def write() -> None:
+        _, records = batch("v")
+        if has_flag:
+            set_sync_flag(records)
+        partition.append_as_leader([(read_header(records), records)], ACKS_ALL)
+
+    write()
+    earlier_flush = partition.log.begin_flush()
+    write()
+    assert partition.high_watermark == 0
+    finish_flush(partition, earlier_flush)
+    assert partition.high_watermark == 1
+    assert partition.flush_due
+    finish_flush(partition, partition.log.begin_flush())
+    assert partition.high_watermark == 2
+    assert not partition.flush_due
+
+
+def test_a_message_of_an_old_format_has_no_sync_flag(tmp_path) -> None:
+    partition = leader_on_disk(tmp_path, topic=GROUP_METADATA_TOPIC)
+    follow(partition, isr=(1, 2))
+    messages = memoryview(build_message_set([Record(0, 0, b"key", b"value")], magic=1))
+    partition.log.append_as_follower(messages)
+    partition.note_sync_flags(messages)
+    assert not partition.flush_due
+
+
+@pytest.mark.parametrize(
+    ("replicas", "is_damaged", "epoch", "code"),
+    [
+        ((1, 2), True, 1, ErrorCode.KAFKA_STORAGE_ERROR),
+        ((1, 2), False, 1, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ((1,), True, 1, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ((1, 2), True, 0, ErrorCode.INVALID_PRODUCER_EPOCH),
+    ],
+    ids=["repairable", "intact", "only copy", "fenced"],
+)
+def test_a_sequence_gap_is_retriable_only_while_damage_awaits_its_repair(
+    tmp_path, replicas, is_damaged, epoch, code
+) -> None:
+    partition = leader_on_disk(tmp_path, replicas)
+    append(partition.log, "v" * 100, epoch=5, producer_id=7, producer_epoch=1, base_sequence=0)
+    if is_damaged:
+        segment = partition.log.segments.last
+        overwrite(segment.path, 100, b"!")
+        segment.verify(0)
+    assert partition.log.is_damaged == is_damaged
+    later = batch("v", producer_id=7, producer_epoch=epoch, base_sequence=2)
+    assert error_of(partition.append_as_leader, [later], ACKS_ALL) is code
+
+
+MEMBERSHIPS = pytest.mark.parametrize(
+    ("isr", "eligible", "is_suspect"),
+    [((1, 2), (), False), ((2,), (1,), False), ((2,), (), True)],
+    ids=["in the ISR", "in the ELR", "in neither"],
+)
+
+
+@MEMBERSHIPS
+def test_an_overcompacted_log_is_suspect_only_outside_the_isr_and_the_elr(
+    tmp_path, isr, eligible, is_suspect
+) -> None:
+    partition = leader_on_disk(tmp_path)
+    append(partition.log, "a", "b", epoch=5)
+    follow(partition, isr, eligible)
+    assert not partition.lacks_compacted_records
+    partition.log.bounds.note_overcompacted(2)
+    assert partition.lacks_compacted_records == is_suspect
+
+
+@MEMBERSHIPS
+def test_an_emptied_log_is_suspect_outside_the_isr_and_the_elr_until_it_is_reconciled(
+    tmp_path, isr, eligible, is_suspect
+) -> None:
+    partition = leader_on_disk(tmp_path)
+    follow(partition, isr, eligible)
+    assert not partition.may_lack_reused_offsets, "it has never had records"
+    truncate_fully(partition.log, 10)
+    assert partition.may_lack_reused_offsets == is_suspect
+    partition.reconciled_epoch = partition.leader_epoch
+    assert not partition.may_lack_reused_offsets
+    append(partition.log, "v", epoch=partition.leader_epoch)
+    follow(partition, isr, eligible)
+    assert not partition.may_lack_reused_offsets, "its record has a leader epoch"

@@ -203,7 +203,7 @@ def test_the_swap_of_a_deleted_log_leaves_its_successors_segments_alone(tmp_path
         result = work()
         if log.segments.first is not first and not deleted.exists():
             Path(log.directory).rename(deleted)
-            log.swap.detach_directory()
+            log.abandon()
             compactable(log.directory).log.close()
         return result
 

@@ -2,13 +2,18 @@
 
 import asyncio
 import logging
+from unittest.mock import Mock
 
 import pytest
 
 from kavka.broker.coordination.state_log import write_error
 from kavka.broker.transactions import expiration, records
-from kavka.broker.transactions.marker_sender import METADATA_SECONDS, RETRY_SECONDS
-from kavka.broker.transactions.marker_writer import TxnMarker
+from kavka.broker.transactions.marker_sender import (
+    METADATA_SECONDS,
+    RETRY_SECONDS,
+    LocalMarkerChannel,
+)
+from kavka.broker.transactions.marker_writer import MarkerResults, TxnMarker
 from kavka.broker.transactions.model import (
     NO_IDENTITY,
     ProducerIdentity,
@@ -23,6 +28,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from tests.unit.broker.groups.harness import MemoryLog
+from tests.unit.broker.transactions.driver import opened_v2
 from tests.unit.broker.transactions.harness import (
     ELSEWHERE,
     ME,
@@ -122,6 +128,17 @@ def test_unknown_transactional_id_is_rejected() -> None:
     assert harness.transactions.verify("x", identity, [P0, P1]) == {P0: error_code, P1: error_code}
     assert harness.transactions.describe("x") == (ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, None)
     assert harness.stored() == []
+
+
+def test_a_client_that_adds_partitions_to_an_unknown_id_is_rejected_at_once() -> None:
+    codes: list[ErrorCode] = []
+    Harness().transactions.add_for_client("x", NO_IDENTITY, [P0], codes.append, lambda: False)
+    assert codes == [ErrorCode.INVALID_PRODUCER_ID_MAPPING]
+
+
+@pytest.mark.parametrize("timeout_ms", [1, 900_000])
+def test_the_shortest_and_the_longest_transaction_timeout_are_accepted(timeout_ms: int) -> None:
+    assert Harness().init(timeout_ms=timeout_ms).error is NONE
 
 
 @pytest.mark.parametrize("timeout_ms", [0, -1, 900_001])
@@ -454,6 +471,13 @@ def test_marker_waits_for_a_partition_leader() -> None:
     assert harness.state() == "CompleteCommit"
 
 
+def test_a_standalone_broker_reports_another_leader_as_unavailable() -> None:
+    results: list[MarkerResults] = []
+    channel = LocalMarkerChannel(ME, Mock())
+    channel.write(2, TxnMarker(1001, 0, True, 5), [ELSEWHERE], results.append)
+    assert results == [{ELSEWHERE: ErrorCode.BROKER_NOT_AVAILABLE}]
+
+
 def test_a_deleted_partition_gets_no_marker() -> None:
     harness = Harness()
     harness.timers.advance(METADATA_SECONDS)
@@ -686,6 +710,23 @@ def test_end_txn_at_epoch_exhaustion_allocates_a_new_producer_id(lost: bool) -> 
         assert responses == [ProducerResult(NONE, ProducerIdentity(1001, 0))]
         assert harness.image().identity == (1001, 0)
         assert harness.leaders.written[0].marker.producer_epoch == MAX_EPOCH
+
+
+def test_end_txn_at_epoch_exhaustion_can_be_retried_if_no_producer_id_is_available() -> None:
+    def fail() -> None:
+        raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+    worn = opened_v2(P0, epoch=LAST_EPOCH_FOR_PRODUCERS).transaction.current
+    log = MemoryLog()
+    log.append_records(0, [(records.transaction_key("x"), records.transaction_value(worn))])
+    harness = Harness(log=log)
+    responses: list[ProducerResult] = []
+    for allocation in (fail, None):
+        harness.before_next_id = allocation
+        harness.transactions.end("x", worn.identity, True, responses.append, transaction_v2=True)
+        run(harness.kept.pop())
+    assert [each.error for each in responses] == [ErrorCode.COORDINATOR_NOT_AVAILABLE, NONE]
+    assert harness.state() == "CompleteCommit"
 
 
 def test_next_coordinator_sends_no_markers_for_an_unreplicated_decision() -> None:

@@ -122,6 +122,21 @@ def test_a_request_before_the_state_topic_exists_makes_the_producer_find_its_coo
         assert producer.end(committed=True) is ErrorCode.NOT_COORDINATOR
 
 
+def test_an_id_keeps_its_state_if_the_configured_partition_count_changes(tmp_path: Path) -> None:
+    identities = []
+    for partitions in ("3", "50"):
+        settings = SETTINGS | {"transaction.state.log.num.partitions": partitions}
+        with (
+            EmbeddedBroker(settings, data_dir=str(tmp_path)) as broker,
+            TransactionClient(int(broker.bootstrap.rpartition(":")[2])) as connection,
+        ):
+            connection.find_coordinators()
+            producer = TransactionalProducer(connection, "my-txn").init()
+            identities.append((producer.producer_id, producer.epoch))
+    (producer_id, epoch), successor = identities
+    assert successor == (producer_id, epoch + 1)
+
+
 @pytest.mark.parametrize("version", range(6))
 def test_each_idempotent_producer_gets_a_new_producer_id(
     connection: TransactionClient, version: int

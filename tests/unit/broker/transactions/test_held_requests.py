@@ -91,6 +91,7 @@ def test_a_client_that_has_gone_begins_no_transaction():
     ending.request()
     ending.is_gone = True
     ending.leaders.respond()
+    assert ending.codes == [CONCURRENT]
     assert ending.state() == "CompleteCommit"
 
 

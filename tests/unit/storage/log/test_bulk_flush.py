@@ -16,6 +16,7 @@ from kavka.storage.directories.log_directories import CLOSE_THREADS
 from kavka.storage.fs import FileSystem
 from kavka.storage.log import bulk_flush
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN, flush_all
+from kavka.storage.log.flush import sync_together
 from kavka.storage.producers.entry import CompletedTxn
 from tests.support.logs import PartitionDir, append, read_values, topic_config
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
@@ -67,6 +68,25 @@ def test_a_failed_volume_sync_takes_all_logs_offline(monkeypatch):
     monkeypatch.setattr(fs, "sync_volume", fail)
     assert [error.errno for error in flush_all(logs).values()] == [errno.EIO] * len(logs)
     assert all(log.offline and log.recovery_point == 1 for log in logs)
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_volume_sync_for_a_deleted_log_leaves_its_successors_files_alone(is_written):
+    fs = PowerLossFileSystem()
+    home = PartitionDir("/a", fs)
+    append(old := home.open(), "old", epoch=5)
+    job = old.begin_flush()
+    if is_written:
+        job.write_unsynced()
+    fs.rename("/a", "/a-delete")
+    old.abandon()
+    append(new := home.open(), "new", epoch=2)
+    new.flush()
+    names = home.files()
+    assert sync_together(fs, "/", [job]) is None
+    assert job.error is None
+    assert home.files() == names
+    assert read_epochs(fs, new.leader_epochs.path) == [(2, 0)]
 
 
 class LossyFileSystem(FileSystem):

@@ -1,5 +1,6 @@
 """Group commit, the thread pool and the limit on open files."""
 
+import errno
 import os
 import random
 import threading
@@ -13,6 +14,7 @@ from kavka.runtime.thread_pool import ThreadPool
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.flush import Flusher, FlushJob
+from kavka.storage.log.truncation import truncate
 from kavka.storage.open_files import OpenFiles
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, read_values
 from tests.support.power_loss_fs import PowerLossFileSystem
@@ -269,6 +271,22 @@ def test_shutdown_waits_for_running_flushes() -> None:
     assert idle == [1, 2]
 
 
+def test_shutdown_waits_for_the_flushes_of_other_logs() -> None:
+    loop, workers, first, second = ManualLoop(), ManualWorkers(), Counted(), Counted()
+    flusher = Flusher(loop, lambda _: workers)
+    idle: list[int] = []
+    second.end = 1
+    flusher.request(first)
+    loop.turn()
+    flusher.when_idle(lambda: idle.append(second.flushed))
+    workers.work()
+    flusher.request(second)  # it is still queued when the first one is reported
+    loop.turn()
+    workers.work()
+    loop.turn()
+    assert idle == [1]
+
+
 def test_a_flush_syncs_segments_indexes_epochs_and_directories(tmp_path: Path) -> None:
     class Recording(FileSystem):
         def __init__(self) -> None:
@@ -321,6 +339,67 @@ def test_a_flush_does_not_cover_records_that_are_appended_while_it_runs() -> Non
     for seed in range(10):
         after = PartitionDir("/orders-0", fs.crash(random.Random(seed))).open(clean=False)
         assert read_values(after) == {0: "before", 1: "during"}
+
+
+def test_a_blocking_flush_reports_the_failure_of_the_running_one(tmp_path: Path) -> None:
+    fs = FaultyFileSystem()
+    log = PartitionDir(str(tmp_path / "orders-0"), fs).open()
+    append(log, "a")
+    job = log.begin_flush()
+    fs.broken = {"fdatasync"}
+    job.run()
+    fs.broken = set()  # the next sync would succeed, although the record is lost
+    with pytest.raises(KafkaError):
+        log.flush()
+    assert log.offline and log.recovery_point == 0
+
+
+def test_the_indexes_of_a_rolled_segment_are_durable_after_its_flush() -> None:
+    fs = PowerLossFileSystem()
+    log = PartitionDir("/orders-0", fs, index_interval_bytes=1).open()
+    log.on_rolled = lambda _: None  # as if a thread were to flush it later
+    for value in "abc":
+        append(log, value)
+    log.roll()
+    log.flush()
+    rolled = log.segments.first
+    for seed in range(10):
+        after = fs.crash(random.Random(seed))
+        for path in (rolled.offset_index.path, rolled.time_index.path):
+            assert after.read_bytes(path) == fs.read_bytes(path) != b""
+
+
+def test_the_first_record_of_a_log_that_was_flushed_while_empty_is_durable() -> None:
+    fs = PowerLossFileSystem()
+    PartitionDir("/orders-0", fs).open().close()
+    log = PartitionDir("/orders-0", fs).open()
+    log.leader_epochs.assign(0, 0)
+    log.flush()
+    append(log, "first")
+    log.flush()
+    for seed in range(10):
+        after = PartitionDir("/orders-0", fs.crash(random.Random(seed))).open(clean=False)
+        assert read_values(after) == {0: "first"}
+
+
+@pytest.mark.parametrize("segments", [1, 40])
+def test_a_truncation_is_synced_only_after_its_checkpoints(segments: int) -> None:
+    def fail() -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    fs = PowerLossFileSystem()
+    log = PartitionDir("/orders-0", fs).open()
+    for _ in range(segments):
+        log.roll()
+        append(log, "a")
+    append(log, "b")
+    truncate(log, segments)
+    log.unsynced.wait_for_checkpoints = fail
+    job = log.begin_flush()
+    fs.trace = []
+    assert job.run_turn()
+    assert job.error is not None
+    assert not [call for call in fs.trace if "sync" in call]
 
 
 # -- thread pool ----------------------------------------------------------------------------

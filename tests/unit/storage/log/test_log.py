@@ -3,17 +3,19 @@
 import errno
 import os
 from collections.abc import Callable
+from itertools import islice
 from pathlib import Path
 
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.append import AppendOrigin
+from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions, legacy_offsets_before
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segment_file import MAPPED_APPEND_LIMIT
-from kavka.storage.log.truncation import truncate, truncate_fully
+from kavka.storage.log.truncation import prepare_truncation, skip_deleted, truncate, truncate_fully
 from tests.support.logs import (
     FaultyFileSystem,
     PartitionDir,
@@ -39,6 +41,14 @@ def check_code(code: ErrorCode, call: Callable[[], object]) -> KafkaError:
         call()
     assert caught.value.code is code
     return caught.value
+
+
+def busy_log(partition_dir: PartitionDir) -> Log:
+    """Return a log with two records, whose next append may take the fast path."""
+    log = partition_dir.open()
+    append(log, "a")
+    append(log, "b")
+    return log
 
 
 def test_a_new_log_is_empty(new_partition_dir: Callable[..., PartitionDir]) -> None:
@@ -81,6 +91,18 @@ def test_several_batches_are_one_append(new_partition_dir: Callable[..., Partiti
     info = log.append_as_leader([batch("a", "b"), batch("c")], 0)
     assert (info.first_offset, info.last_offset) == (0, 2)
     assert read_values(log) == {0: "a", 1: "b", 2: "c"}
+
+
+def test_a_busy_log_stores_all_batches_of_an_append(new_partition_dir) -> None:
+    log = busy_log(new_partition_dir())
+    log.append_as_leader([batch("c"), batch("d")], 0)
+    assert list(read_values(log).values()) == ["a", "b", "c", "d"]
+
+
+def test_a_busy_log_notes_where_a_new_leader_epoch_begins(new_partition_dir) -> None:
+    log = busy_log(new_partition_dir())
+    append(log, "c", epoch=1)
+    assert log.end_offset_for_epoch(0) == (0, 2)
 
 
 def test_only_offset_and_epoch_of_a_batch_are_changed(
@@ -148,6 +170,14 @@ def test_reads_outside_of_the_log_are_out_of_range(
     check_code(ErrorCode.OFFSET_OUT_OF_RANGE, lambda: log.read(0, 100, 3))
     check_code(ErrorCode.OFFSET_OUT_OF_RANGE, lambda: log.read(4, 100, 3))
     assert not log.read(1, 100, 3).empty
+
+
+def test_recent_records_are_not_served_once_they_are_deleted(new_partition_dir) -> None:
+    log = busy_log(new_partition_dir())
+    log.advance_high_watermark(2)
+    log.increment_log_start_offset(1)
+    assert log.read_recent(0, 1 << 20, 2) is None
+    assert log.read_recent(1, 1 << 20, 2) == bytes(log.read(1, 1 << 20, 2).view())
 
 
 def test_a_slice_outlives_its_segment(new_partition_dir: Callable[..., PartitionDir]) -> None:
@@ -384,6 +414,48 @@ def test_a_duplicate_batch_returns_its_original_offsets(
     assert append(log, "c", base_sequence=2, **ids).first_offset == 3
 
 
+@pytest.mark.parametrize("is_follower", [False, True])
+def test_duplicates_of_the_producer_with_id_zero_are_detected(new_partition_dir, is_follower):
+    log = new_partition_dir().open()
+    ids = {"producer_id": 0, "producer_epoch": 0, "base_sequence": 0}
+    if is_follower:
+        log.append_as_follower(batch("a", leader_epoch=0, **ids)[1])
+    else:
+        append(log, "a", **ids)
+    assert append(log, "a", **ids).duplicate
+    append(log, "b", **ids | {"base_sequence": 1})
+    assert append(log, "b", **ids | {"base_sequence": 1}).duplicate
+
+
+@pytest.mark.parametrize(
+    ("second", "code"),
+    [
+        ({"base_sequence": 3}, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ({"producer_id": 8}, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER),
+        ({"producer_epoch": 0}, ErrorCode.INVALID_PRODUCER_EPOCH),
+        ({"transactional": False}, ErrorCode.INVALID_TXN_STATE),
+    ],
+)
+def test_a_batch_is_validated_although_it_follows_a_valid_one(new_partition_dir, second, code):
+    log = new_partition_dir().open()
+    fields = {"producer_id": 9, "producer_epoch": 1, "base_sequence": 0, "transactional": True}
+    append(log, "a", **fields)
+    append(log, "other", **fields | {"producer_id": 8})
+    batches = [
+        batch("b", **fields | {"base_sequence": 1}),
+        batch("c", **fields | {"base_sequence": 2} | second),
+    ]
+    check_code(code, lambda: log.append_as_leader(batches, 0))
+    assert log.log_end_offset == 2
+
+
+def test_a_transaction_at_offset_zero_admits_no_plain_batch_of_its_producer(new_partition_dir):
+    log = new_partition_dir().open()
+    ids = {"producer_id": 9, "producer_epoch": 0}
+    append(log, "a", base_sequence=0, transactional=True, **ids)
+    check_code(ErrorCode.INVALID_TXN_STATE, lambda: append(log, "b", base_sequence=1, **ids))
+
+
 @pytest.mark.parametrize("clean", [True, False])
 def test_duplicates_are_detected_after_a_restart(
     new_partition_dir: Callable[..., PartitionDir], clean: bool
@@ -542,6 +614,66 @@ def test_a_full_truncation_restarts_the_log_at_any_offset(
     assert read_values(log) == {100: "b"}
     assert partition_dir.files(".log") == ["00000000000000000100.log"]
     assert log.producers.get(9) is None
+
+
+def test_a_full_truncation_leaves_no_leader_epoch_and_no_old_file(new_partition_dir) -> None:
+    partition_dir = new_partition_dir()
+    log = partition_dir.open()
+    append(log, "a", epoch=1)
+    truncate_fully(log, 100)
+    assert log.leader_epochs.entries() == []
+    assert partition_dir.files(".deleted") == []
+
+
+def log_without_its_first_segment(partition_dir: PartitionDir) -> Log:
+    """Return an empty log that starts at offset 1, after a deleted batch of producer 9."""
+    log = partition_dir.open()
+    ids = {"producer_id": 9, "producer_epoch": 0, "base_sequence": 0}
+    append(log, "a", timestamp=partition_dir.clock.wall_ms(), **ids)
+    log.roll()
+    log.advance_high_watermark(1)
+    assert delete_oldest(log, 1, "old")
+    return log
+
+
+@pytest.mark.parametrize("offset", [1, 2])
+def test_a_truncation_keeps_the_producers_of_deleted_segments(new_partition_dir, offset) -> None:
+    log = log_without_its_first_segment(new_partition_dir())
+    append(log, "b")
+    append(log, "c")
+    list(prepare_truncation(log, offset))
+    truncate(log, offset)
+    assert append(log, "a", producer_id=9, producer_epoch=0, base_sequence=0).duplicate
+
+
+def test_a_copy_that_ends_at_its_originals_start_keeps_its_producers(new_partition_dir) -> None:
+    log = log_without_its_first_segment(new_partition_dir())
+    skip_deleted(log, 1)
+    assert append(log, "a", producer_id=9, producer_epoch=0, base_sequence=0).duplicate
+    skip_deleted(log, 2)
+    assert (log.log_start_offset, len(log.producers)) == (2, 0)
+
+
+@pytest.mark.parametrize("steps", range(6))
+def test_a_deletion_during_the_preparation_of_a_truncation_hides_no_producer(
+    new_partition_dir, steps
+) -> None:
+    partition_dir = new_partition_dir()
+    log = partition_dir.open()
+    fields = {"producer_epoch": 0, "base_sequence": 0, "timestamp": partition_dir.clock.wall_ms()}
+    for producer_id in range(4):
+        log.roll()
+        append(log, "a", producer_id=producer_id, **fields)
+    append(log, "b")
+    log.advance_high_watermark(3)
+    for offset in (1, 2):
+        log.producers.snapshots.delete(offset)
+    work = prepare_truncation(log, 3)
+    list(islice(work, steps))
+    delete_oldest(log, 2, "old")
+    list(work)
+    truncate(log, 3)
+    assert sorted(log.producers.ids()) == [0, 1, 2]
 
 
 def test_truncating_below_the_first_segment_truncates_fully(
@@ -710,6 +842,32 @@ def test_a_broken_disk_takes_the_log_offline(
     check_code(ErrorCode.KAFKA_STORAGE_ERROR, lambda: append(log, "c"))
     check_code(ErrorCode.KAFKA_STORAGE_ERROR, lambda: log.read(0, 1, 1))
     assert len(notified) == 1
+
+
+OPERATIONS: dict[str, Callable[[Log], object]] = {
+    "append": lambda log: append(log, "c"),
+    "follow": lambda log: log.append_as_follower(batch("c", base_offset=2, leader_epoch=0)[1]),
+    "read": lambda log: log.read(0, 1 << 20, 2),
+    "roll": Log.roll,
+    "flush": Log.flush,
+    "truncate": lambda log: truncate(log, 1),
+    "truncate fully": lambda log: truncate_fully(log, 5),
+}
+
+
+@pytest.mark.parametrize("end", ["failed", "closed"])
+@pytest.mark.parametrize("operation", OPERATIONS)
+def test_an_offline_log_neither_serves_nor_changes_anything(new_partition_dir, operation, end):
+    partition_dir = new_partition_dir()
+    log = busy_log(partition_dir)
+    if end == "failed":
+        log.health.go_offline(OSError(errno.EIO, "I/O error"), "the disk has failed")
+    else:
+        log.close()
+    names = partition_dir.files()
+    check_code(ErrorCode.KAFKA_STORAGE_ERROR, lambda: OPERATIONS[operation](log))
+    assert log.read_recent(0, 1 << 20, 2) is None
+    assert (log.log_end_offset, partition_dir.files()) == (2, names)
 
 
 def test_a_failed_sync_takes_the_log_offline(

@@ -16,7 +16,7 @@ from kavka.storage.directories import loading
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.index import OffsetIndex, TimeIndex
 from kavka.storage.log.savepoint import SAVEPOINT_FILES
-from kavka.storage.log.truncation import prepare_truncation, truncate
+from kavka.storage.log.truncation import prepare_truncation, truncate, truncate_fully
 from kavka.storage.producers.entry import ProducerEntry
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
@@ -189,6 +189,25 @@ def test_batches_that_are_appended_again_do_not_pass_for_durable(home, is_writte
     fill(log, 5)
     change(log.segments.last.path, log.size * 7 // 10 - 5, b"torn")
     assert killed(home, log, recovery_point=5).log_end_offset == 6
+
+
+def test_batches_that_are_copied_again_after_a_full_truncation_do_not_pass_for_durable(home):
+    fill(log := home.open(), 10)
+    savepoint(log)
+    truncate_fully(log, 0)
+    fill(log, 10)
+    change(log.segments.last.path, log.size * 7 // 10 - 5, b"torn")
+    assert killed(home, log).log_end_offset == 6
+
+
+def test_a_closed_logs_indexes_are_durable_although_its_savepoint_was_current():
+    home = PartitionDir("/orders-0", PowerLossFileSystem())
+    fill(log := home.open(), 3)
+    savepoint(log)
+    path = log.segments.last.time_index.path
+    log.close()
+    for seed in range(10):
+        assert home.fs.crash(random.Random(seed)).read_bytes(path) == home.fs.read_bytes(path)
 
 
 def test_a_savepoint_is_ignored_once_another_release_has_rewritten_the_log(home):

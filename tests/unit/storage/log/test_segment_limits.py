@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -12,6 +13,7 @@ import pytest
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
@@ -36,6 +38,7 @@ class Volume(MemoryFileSystem):
     is_persistent = True
     inode_counts = (0, 0)
     rejects_segments = False
+    rejection = errno.EDQUOT
     rejected = 0
 
     def inodes(self, path: str) -> tuple[int, int]:
@@ -44,7 +47,7 @@ class Volume(MemoryFileSystem):
     def open(self, path: str, **flags: bool) -> File:
         if self.rejects_segments and flags.get("create") and path.endswith(".log"):
             self.rejected += 1
-            raise OSError(errno.EDQUOT, "Disk quota exceeded")
+            raise OSError(self.rejection, os.strerror(self.rejection))
         return super().open(path, **flags)
 
 
@@ -351,6 +354,19 @@ async def test_a_failed_roll_fails_no_append_and_is_retried_later() -> None:
         storage.write(log)
         assert len(log.segments) == 2
         assert len(read_values(log)) == 7
+
+
+@in_loop
+async def test_a_roll_that_takes_the_log_offline_fails_its_append() -> None:
+    async with running() as storage:
+        log = storage.log()
+        storage.write(log)
+        storage.wait(10 * HOUR)
+        storage.fs.rejects_segments = True
+        storage.fs.rejection = errno.EIO
+        with pytest.raises(KafkaError):
+            storage.write(log)
+        assert log.offline and log.log_end_offset == 1
 
 
 # -- costs ------------------------------------------------------------------------------------
