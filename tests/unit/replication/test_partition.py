@@ -19,7 +19,7 @@ from kavka.protocol.topics import GROUP_METADATA_TOPIC, NO_LEADER
 from kavka.replication.partitions.isr import IsrChange, StoredState
 from kavka.replication.partitions.partition import ACKS_ALL, NO_EPOCH, Partition
 from kavka.storage.log.truncation import truncate_fully
-from tests.support.logs import PartitionDir, append, batch, topic_config
+from tests.support.logs import FaultyFileSystem, PartitionDir, append, batch, topic_config
 from tests.support.partitions import LAG_MAX, ME, Case
 from tests.support.scale import scaled
 from tests.unit.storage.recovery_support import change as overwrite
@@ -387,6 +387,71 @@ def test_a_follower_outside_the_isr_does_not_carry_the_high_watermark_past_a_mem
     assert case.high == 2
 
 
+def test_the_high_watermark_does_not_wait_for_a_follower_that_starts_over() -> None:
+    case = Case(isr=(1,))
+    case.append(3)
+    case.fetch(2, 3)
+    case.fetch(2, 0)
+    case.append()
+    assert case.high == 4
+
+
+def test_a_follower_that_repeats_its_first_fetch_stays_in_the_isr() -> None:
+    case = Case(isr=(1, 2))
+    case.fetch(2, 0)
+    case.append()
+    case.fetch(2, 0)
+    assert case.partition.shrink_isr() is None
+
+
+def test_a_follower_whose_durable_end_falls_stays_in_the_isr() -> None:
+    case = Case()
+    case.append(3)
+    case.fetch(2, 3)
+    case.fetch(2, 2)
+    assert case.partition.shrink_isr() is None
+
+
+def test_the_high_watermark_stops_waiting_for_a_follower_whose_addition_was_rejected() -> None:
+    case = Case(isr=(1,))
+    case.fetch(3, 0)
+    case.partition.isr_rejected(case.partition.expand_isr(3), None, 5.0)
+    case.clock.advance(LAG_MAX + 1)
+    case.append()
+    assert case.high == 1
+
+
+def test_a_leader_is_new_to_producers_after_an_election_but_not_after_an_epoch_bump() -> None:
+    case = Case()
+    case.partition.become_leader(6)
+    assert case.partition.new_leader_until < case.clock.monotonic()
+    case.partition.become_follower(2, 7)
+    case.partition.become_leader(8)
+    assert case.partition.new_leader_until > case.clock.monotonic()
+
+
+def test_a_broker_without_a_replica_neither_joins_nor_leaves_the_isr() -> None:
+    partition = Case().partition
+    assert not partition.should_join_isr(9)
+    assert not partition.has_lost_records(9)
+
+
+def test_a_follower_on_broker_zero_reads_past_the_high_watermark() -> None:
+    assert Case(end=5, high=3).partition.fetch_bound(0, 0) == 5
+
+
+@pytest.mark.parametrize("flush_messages", [0, 1])
+def test_a_write_with_acks_one_waits_for_the_leaders_flush_alone(flush_messages) -> None:
+    case = Case(flush_messages=flush_messages)
+    case.append(acks=1)
+    assert case.partition.flush_due
+    assert not case.partition.acknowledged(1, 1)
+    case.log.recovery_point = 1
+    assert not case.partition.flush_due
+    assert case.partition.acknowledged(1, 1)
+    assert not case.partition.acknowledged(ACKS_ALL, 1)
+
+
 def test_a_waiting_write_does_not_fail_while_an_expansion_restores_min_isr() -> None:
     case = Case(isr=(1,), min_isr=2)
     check = case.partition.require_min_isr_after_append
@@ -464,6 +529,10 @@ def test_records_are_deleted_only_up_to_a_valid_offset(offset) -> None:
     case = Case(end=5, high=3)
     assert error_of(case.partition.delete_records_before, offset) is ErrorCode.OFFSET_OUT_OF_RANGE
     assert case.log.log_start_offset == 0
+
+
+def test_a_deletion_before_offset_zero_succeeds() -> None:
+    assert Case(end=5, high=3).partition.delete_records_before(0) == 0
 
 
 class Store:
@@ -638,6 +707,13 @@ def test_changed_follower_offsets_disable_the_idle_fast_path(offset: int, start:
     assert not case.partition.is_at_rest(2, offset, start, case.clock.monotonic())
 
 
+def test_the_fetch_with_which_a_follower_catches_up_is_not_idle() -> None:
+    case = Case()
+    case.fetch(2, 0)
+    case.append(2)
+    assert not case.partition.is_at_rest(2, 2, 0, case.clock.monotonic())
+
+
 def test_min_isr_is_capped_at_the_replication_factor() -> None:
     case = Case(isr=(1,), min_isr=2)
     case.partition.assign([ME], (ME,), 2, 0)
@@ -673,11 +749,27 @@ def follow(partition: Partition, isr, eligible=()) -> None:
     partition.become_follower(2, partition.leader_epoch + 1)
 
 
+def write(partition: Partition, *, has_flag: bool) -> memoryview:
+    _, records = batch("v")
+    if has_flag:
+        set_sync_flag(records)
+    partition.append_as_leader([(read_header(records), records)], ACKS_ALL)
+    return records
+
+
 def finish_flush(partition: Partition, job) -> None:
     job.run()
     partition.log.finish_flush(job)
     partition.note_flush()
     partition.advance_high_watermark()
+
+
+def test_a_leader_that_switches_to_a_copy_of_its_log_knows_its_own_epoch(tmp_path) -> None:
+    partition = leader_on_disk(tmp_path)
+    copy = PartitionDir(str(tmp_path / "copy")).open()
+    append(copy, "v", epoch=4)
+    partition.switch_log(copy)
+    assert copy.end_offset_for_epoch(5) == (5, 1)
 
 
 def test_the_rules_for_records_follow_the_topics_config(tmp_path) -> None:
@@ -692,16 +784,9 @@ def test_the_rules_for_records_follow_the_topics_config(tmp_path) -> None:
 def test_the_only_replica_acknowledges_a_synced_write_after_its_own_flush(tmp_path, has_flag):
     settings = {} if has_flag else {"flush_messages": 1}
     partition = leader_on_disk(tmp_path, topic=GROUP_METADATA_TOPIC, **settings)
-
-    def write() -> None:
-        _, records = batch("v")
-        if has_flag:
-            set_sync_flag(records)
-        partition.append_as_leader([(read_header(records), records)], ACKS_ALL)
-
-    write()
+    write(partition, has_flag=has_flag)
     earlier_flush = partition.log.begin_flush()
-    write()
+    write(partition, has_flag=has_flag)
     assert partition.high_watermark == 0
     finish_flush(partition, earlier_flush)
     assert partition.high_watermark == 1
@@ -709,6 +794,40 @@ def test_the_only_replica_acknowledges_a_synced_write_after_its_own_flush(tmp_pa
     finish_flush(partition, partition.log.begin_flush())
     assert partition.high_watermark == 2
     assert not partition.flush_due
+
+
+@pytest.mark.parametrize(("topic", "has_flag"), [("orders", True), (GROUP_METADATA_TOPIC, False)])
+def test_only_the_brokers_own_sync_flag_requires_a_flush(tmp_path, topic, has_flag) -> None:
+    partition = leader_on_disk(tmp_path, topic=topic)
+    partition.note_sync_flags(write(partition, has_flag=has_flag))
+    assert not partition.flush_due
+    assert partition.high_watermark == 1
+
+
+def test_a_flushed_sync_flag_is_acknowledged_although_the_disk_is_full(tmp_path) -> None:
+    fs = FaultyFileSystem()
+    partition = leader_on_disk(tmp_path, topic=GROUP_METADATA_TOPIC, fs=fs)
+    write(partition, has_flag=True)
+    fs.full = True  # leaves no room for the leader epoch checkpoint
+    assert error_of(partition.log.flush) is ErrorCode.KAFKA_STORAGE_ERROR
+    partition.note_flush()
+    partition.advance_high_watermark()
+    assert partition.high_watermark == 1
+
+
+def test_a_truncated_sync_flag_causes_no_endless_flushing(tmp_path) -> None:
+    partition = leader_on_disk(tmp_path, topic=GROUP_METADATA_TOPIC)
+    write(partition, has_flag=True)
+    follow(partition, isr=(1, 2))
+    truncate_fully(partition.log, 0)
+    assert not partition.flush_due
+
+
+def test_readers_do_not_wait_for_a_repair_that_has_failed() -> None:
+    partition = Case().partition
+    assert partition.awaits_repair
+    partition.repair.note_failure("no replica has the records", is_hopeless=True)
+    assert not partition.awaits_repair
 
 
 def test_a_message_of_an_old_format_has_no_sync_flag(tmp_path) -> None:

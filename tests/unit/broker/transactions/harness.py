@@ -98,6 +98,7 @@ class Harness:
         self.kept: list[Coroutine[Any, Any, None]] = []
         self.given_ids = 0
         self.before_next_id: Callable[[], None] | None = None
+        self.synced: set[TopicPartition] = set()  # the partitions of synced topics
         self.transactions = TransactionCoordinator(
             self.settings,
             self.log,
@@ -109,6 +110,7 @@ class Harness:
             self.offload,
             lambda: partitions,
             self.kept.append,
+            any_synced=lambda partitions: not self.synced.isdisjoint(partitions),
         )
         self.transactions.start()
         for partition in range(partitions if leads else 0):

@@ -97,6 +97,16 @@ def test_end_txn_responds_before_the_markers_are_written() -> None:
     assert harness.add(identity, P1) is NONE
 
 
+def test_a_transaction_is_synced_once_it_has_a_partition_of_a_synced_topic() -> None:
+    harness = Harness()
+    harness.synced = {P1}
+    identity = harness.producer()
+    harness.add(identity, P0)
+    assert not harness.image().is_synced
+    harness.add(identity, P1)
+    assert harness.image().is_synced
+
+
 def test_transactional_id_maps_to_the_same_partition_as_in_kafka() -> None:
     harness = Harness(partitions=50)
     assert harness.transactions.partition_of("my-txn") == 45
@@ -471,6 +481,13 @@ def test_marker_waits_for_a_partition_leader() -> None:
     assert harness.state() == "CompleteCommit"
 
 
+def test_broker_zero_gets_its_marker() -> None:
+    harness = Harness()
+    harness.leaders.leaders[P0] = 0
+    decided(harness, P0)
+    assert [each.node_id for each in harness.leaders.written] == [0]
+
+
 def test_a_standalone_broker_reports_another_leader_as_unavailable() -> None:
     results: list[MarkerResults] = []
     channel = LocalMarkerChannel(ME, Mock())
@@ -511,6 +528,15 @@ def test_markers_stop_when_leadership_is_lost() -> None:
     harness.leaders.codes[P0] = ErrorCode.NOT_LEADER_OR_FOLLOWER
     decided(harness, P0)
     harness.transactions.on_resigned(0)
+    harness.timers.advance(60)
+    assert len(harness.leaders.written) == 1
+
+
+def test_markers_stop_when_the_coordinator_stops() -> None:
+    harness = Harness()
+    harness.leaders.codes[P0] = ErrorCode.NOT_LEADER_OR_FOLLOWER
+    decided(harness, P0)
+    harness.transactions.stop()
     harness.timers.advance(60)
     assert len(harness.leaders.written) == 1
 
@@ -678,6 +704,14 @@ def test_verification() -> None:
     assert harness.transactions.verify("x", later, [P0]) == {P0: ErrorCode.PRODUCER_FENCED}
 
 
+def test_a_request_to_sync_no_partitions_begins_no_transaction() -> None:
+    harness = Harness()
+    codes: list[ErrorCode] = []
+    harness.transactions.verify_and_sync("x", harness.producer(), [], codes.append)
+    assert codes == [NONE]
+    assert harness.stored() == [("x", "Empty")]
+
+
 @pytest.mark.parametrize("lost", [False, True])
 def test_end_txn_at_epoch_exhaustion_allocates_a_new_producer_id(lost: bool) -> None:
     """In transaction version 2 (KIP-890). Leadership may be lost while the id is allocated."""
@@ -712,18 +746,33 @@ def test_end_txn_at_epoch_exhaustion_allocates_a_new_producer_id(lost: bool) -> 
         assert harness.leaders.written[0].marker.producer_epoch == MAX_EPOCH
 
 
+def at_last_epoch() -> tuple[Harness, ProducerIdentity]:
+    """Return a coordinator whose ongoing transaction needs a new producer id to end."""
+    worn = opened_v2(P0, epoch=LAST_EPOCH_FOR_PRODUCERS).transaction.current
+    log = MemoryLog()
+    log.append_records(0, [(records.transaction_key("x"), records.transaction_value(worn))])
+    return Harness(log=log), worn.identity
+
+
+def test_end_txn_at_epoch_exhaustion_is_rejected_if_its_id_is_deleted_meanwhile() -> None:
+    harness, identity = at_last_epoch()
+    responses: list[ProducerResult] = []
+    harness.transactions.end("x", identity, True, responses.append, transaction_v2=True)
+    harness.log.append_records(0, [(records.transaction_key("x"), None)])
+    harness.reload()
+    run(harness.kept.pop())
+    assert responses == [ProducerResult(ErrorCode.INVALID_PRODUCER_ID_MAPPING)]
+
+
 def test_end_txn_at_epoch_exhaustion_can_be_retried_if_no_producer_id_is_available() -> None:
     def fail() -> None:
         raise KafkaError(ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
-    worn = opened_v2(P0, epoch=LAST_EPOCH_FOR_PRODUCERS).transaction.current
-    log = MemoryLog()
-    log.append_records(0, [(records.transaction_key("x"), records.transaction_value(worn))])
-    harness = Harness(log=log)
+    harness, identity = at_last_epoch()
     responses: list[ProducerResult] = []
     for allocation in (fail, None):
         harness.before_next_id = allocation
-        harness.transactions.end("x", worn.identity, True, responses.append, transaction_v2=True)
+        harness.transactions.end("x", identity, True, responses.append, transaction_v2=True)
         run(harness.kept.pop())
     assert [each.error for each in responses] == [ErrorCode.COORDINATOR_NOT_AVAILABLE, NONE]
     assert harness.state() == "CompleteCommit"

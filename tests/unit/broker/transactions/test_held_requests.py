@@ -122,6 +122,22 @@ def test_a_held_initialization_that_needs_a_new_producer_id_is_retried():
     assert ending.producer().epoch == 0
 
 
+def test_a_held_initialization_does_not_act_on_the_state_from_before_a_reload():
+    ending = Ending()
+    ending.leaders.respond()
+    ending.log.replicates = False
+    ending.add(ending.identity, P1)  # keeps the id busy
+
+    def reload():
+        ending.log.replicates = True
+        ending.reload()
+
+    result = ending.init_during(reload, ending.log.replicate)
+    assert result.error is CONCURRENT
+    assert ending.stored()[-1] == ("x", "Ongoing")
+    assert ending.state() == "Ongoing"
+
+
 def test_a_request_that_is_held_during_a_timeout_is_fenced():
     ending = Ending()
     ending.request()

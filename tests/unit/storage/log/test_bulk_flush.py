@@ -89,6 +89,18 @@ def test_a_volume_sync_for_a_deleted_log_leaves_its_successors_files_alone(is_wr
     assert read_epochs(fs, new.leader_epochs.path) == [(2, 0)]
 
 
+@pytest.mark.usefixtures("few_logs_suffice")
+def test_a_volume_sync_covers_the_indexes_of_rolled_segments():
+    fs = PowerLossFileSystem()
+    logs = logs_with_unsynced_changes(fs)
+    logs[0].on_rolled = lambda _: None  # as if a thread were to flush it later
+    logs[0].roll()
+    assert flush_all(logs) == {}
+    path = logs[0].segments.first.time_index.path
+    for seed in range(10):
+        assert fs.crash(random.Random(seed)).read_bytes(path) == fs.read_bytes(path) != b""
+
+
 class LossyFileSystem(FileSystem):
     """A volume whose syncs succeed, although the writes to ``lost`` have failed."""
 

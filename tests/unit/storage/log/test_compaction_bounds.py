@@ -6,7 +6,7 @@ import pytest
 
 from kavka.storage.log.compaction_bounds import Bounds, StoredBounds
 from kavka.storage.log.truncation import truncate, truncate_diverged
-from tests.support.logs import PartitionDir, append
+from tests.support.logs import PartitionDir, append, batch, topic_config
 from tests.support.power_loss_fs import PowerLossFileSystem
 
 
@@ -53,13 +53,25 @@ def test_the_bounds_do_not_cover_records_that_follow_a_truncation(tmp_path):
     assert log.bounds.value == Bounds(purged_to=3, clean_to=3)
 
 
-def test_a_log_that_was_never_compacted_is_not_overcompacted(tmp_path):
+def test_gaps_do_not_make_a_log_overcompacted_that_was_never_compacted(tmp_path):
     home = PartitionDir(str(tmp_path))
     log = home.open()
-    for value in "abc":
-        append(log, value)
-        log.roll()
+    for offset in (0, 1, 10):
+        log.append_as_follower(batch("v", base_offset=offset, leader_epoch=0)[1])
     log.close()
-    log = home.open(recovery_point=3)
+    log = home.open(clean=False)
     truncate_diverged(log, 1)
     assert not log.is_overcompacted
+
+
+@pytest.mark.parametrize("is_compacted_at_first", [True, False])
+def test_a_log_that_awaits_its_first_compaction_is_complete_after_a_restart(
+    tmp_path, is_compacted_at_first
+):
+    policy = "compact" if is_compacted_at_first else "delete"
+    log = PartitionDir(str(tmp_path), cleanup_policy=(policy,)).open()
+    append(log, "a")
+    log.update_config(topic_config(cleanup_policy=("compact",)))
+    loaded = StoredBounds(log.fs, log.directory)
+    loaded.load(log.log_end_offset, 0, is_compacted=True)
+    assert loaded.value.complete_from == 0

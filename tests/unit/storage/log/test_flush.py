@@ -371,9 +371,9 @@ def test_the_indexes_of_a_rolled_segment_are_durable_after_its_flush() -> None:
 
 def test_the_first_record_of_a_log_that_was_flushed_while_empty_is_durable() -> None:
     fs = PowerLossFileSystem()
-    PartitionDir("/orders-0", fs).open().close()
     log = PartitionDir("/orders-0", fs).open()
     log.leader_epochs.assign(0, 0)
+    log.savepoints.request()  # makes the flush sync the directory
     log.flush()
     append(log, "first")
     log.flush()
@@ -561,12 +561,15 @@ def test_a_deferred_flush_does_not_overlap_a_requested_one(has_begun: bool) -> N
     flusher.request(log, lambda: notified.append(log.flushed))
     if has_begun:
         loop.turn()
+    log.end = 2
     assert flusher.defer(log) is None
     loop.turn()
     assert log.begun == 1
-    workers.work()
-    loop.turn()
-    assert notified == [1]
+    for _ in range(2):
+        workers.work()
+        loop.turn()
+    assert notified == [1 if has_begun else 2]
+    assert log.flushed == 2
 
 
 def test_a_roll_truncates_no_new_file(tmp_path, monkeypatch) -> None:

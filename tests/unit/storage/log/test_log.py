@@ -3,12 +3,13 @@
 import errno
 import os
 from collections.abc import Callable
-from itertools import islice
 from pathlib import Path
 
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import Record
+from kavka.protocol.records.legacy import build_message_set
 from kavka.storage.log.append import AppendOrigin
 from kavka.storage.log.deletion import delete_oldest
 from kavka.storage.log.log import Log
@@ -160,6 +161,13 @@ def test_a_read_ends_at_its_bounds(new_partition_dir: Callable[..., PartitionDir
     assert log.read(8, 100, 8).empty
 
 
+def test_a_batch_that_exactly_fills_a_read_is_returned(new_partition_dir) -> None:
+    log = new_partition_dir().open()
+    size = append(log, "a").size
+    append(log, "a larger batch")
+    assert log.read(0, size, 2, min_one=False).size == size
+
+
 def test_reads_outside_of_the_log_are_out_of_range(
     new_partition_dir: Callable[..., PartitionDir],
 ) -> None:
@@ -178,6 +186,14 @@ def test_recent_records_are_not_served_once_they_are_deleted(new_partition_dir) 
     log.increment_log_start_offset(1)
     assert log.read_recent(0, 1 << 20, 2) is None
     assert log.read_recent(1, 1 << 20, 2) == bytes(log.read(1, 1 << 20, 2).view())
+
+
+def test_old_records_are_not_served_as_recent_ones_which_skip_verification(new_partition_dir):
+    log = busy_log(new_partition_dir())
+    log.age_records()
+    assert log.read_recent(0, 1 << 20, 2) is not None
+    log.age_records()
+    assert log.read_recent(0, 1 << 20, 2) is None
 
 
 def test_a_slice_outlives_its_segment(new_partition_dir: Callable[..., PartitionDir]) -> None:
@@ -237,6 +253,11 @@ def test_an_append_larger_than_segment_bytes_is_rejected(
     log = new_partition_dir(segment_bytes=100).open()
     check_code(ErrorCode.RECORD_LIST_TOO_LARGE, lambda: append(log, "x" * 100))
     assert log.log_end_offset == 0
+
+
+def test_an_append_of_exactly_segment_bytes_is_accepted(new_partition_dir) -> None:
+    log = new_partition_dir(segment_bytes=len(batch("v")[1])).open()
+    assert append(log, "v").first_offset == 0
 
 
 def test_a_transaction_marker_is_written_whatever_segment_bytes_is(new_partition_dir) -> None:
@@ -378,6 +399,13 @@ def test_a_follower_keeps_offsets_and_epochs(
     assert read_values(log, 0) == {10: "a", 11: "b", 14: "c"}
     nothing = log.append_as_follower(memoryview(whole[:30]))
     assert (nothing.size, log.log_end_offset) == (0, 15)
+
+
+def test_a_follower_stores_messages_of_an_old_format_unchanged(new_partition_dir) -> None:
+    log = new_partition_dir().open()
+    messages = build_message_set([Record(0, 1_000, b"key", b"value")], magic=1)
+    log.append_as_follower(memoryview(messages))
+    assert bytes(log.read(0, 1 << 20, 1).view()) == messages
 
 
 def test_a_follower_rejects_corrupt_batches_and_decreasing_offsets(
@@ -654,28 +682,6 @@ def test_a_copy_that_ends_at_its_originals_start_keeps_its_producers(new_partiti
     assert (log.log_start_offset, len(log.producers)) == (2, 0)
 
 
-@pytest.mark.parametrize("steps", range(6))
-def test_a_deletion_during_the_preparation_of_a_truncation_hides_no_producer(
-    new_partition_dir, steps
-) -> None:
-    partition_dir = new_partition_dir()
-    log = partition_dir.open()
-    fields = {"producer_epoch": 0, "base_sequence": 0, "timestamp": partition_dir.clock.wall_ms()}
-    for producer_id in range(4):
-        log.roll()
-        append(log, "a", producer_id=producer_id, **fields)
-    append(log, "b")
-    log.advance_high_watermark(3)
-    for offset in (1, 2):
-        log.producers.snapshots.delete(offset)
-    work = prepare_truncation(log, 3)
-    list(islice(work, steps))
-    delete_oldest(log, 2, "old")
-    list(work)
-    truncate(log, 3)
-    assert sorted(log.producers.ids()) == [0, 1, 2]
-
-
 def test_truncating_below_the_first_segment_truncates_fully(
     new_partition_dir: Callable[..., PartitionDir],
 ) -> None:
@@ -696,6 +702,26 @@ def test_the_log_start_offset_can_advance_up_to_the_high_watermark(
     assert not log.increment_log_start_offset(1)
     assert log.log_start_offset == 2
     check_code(ErrorCode.OFFSET_OUT_OF_RANGE, lambda: log.increment_log_start_offset(3))
+
+
+def test_a_deletion_of_records_is_reported_to_the_logs_owner(new_partition_dir) -> None:
+    log = busy_log(new_partition_dir())
+    log.advance_high_watermark(2)
+    events = []
+    log.on_start_raised = lambda _: events.append("wake the waiting requests")
+    log.on_records_deleted = lambda _: events.append("delete the segments")
+    log.increment_log_start_offset(1)
+    assert events == ["wake the waiting requests", "delete the segments"]
+
+
+def test_flushed_records_stay_flushed_when_older_ones_are_deleted(new_partition_dir) -> None:
+    log = busy_log(new_partition_dir())
+    log.roll()
+    append(log, "c")
+    log.flush()
+    log.advance_high_watermark(3)
+    assert delete_oldest(log, 1, "old")
+    assert log.recovery_point == 3
 
 
 # -- queries --------------------------------------------------------------------------------
@@ -867,6 +893,7 @@ def test_an_offline_log_neither_serves_nor_changes_anything(new_partition_dir, o
     names = partition_dir.files()
     check_code(ErrorCode.KAFKA_STORAGE_ERROR, lambda: OPERATIONS[operation](log))
     assert log.read_recent(0, 1 << 20, 2) is None
+    assert log.try_append_next(*batch("c"), 0) is None
     assert (log.log_end_offset, partition_dir.files()) == (2, names)
 
 

@@ -161,6 +161,16 @@ def test_a_truncation_verifies_large_batches_in_short_steps(home):
     assert [send(log, each).first_offset for each in range(24, 30)] == [*range(24, 30)]
 
 
+def test_a_prepared_truncation_opens_no_transaction_for_a_damaged_producer_id(home):
+    send(log := home.open(), 0, transactional=True)
+    end_transaction(log, 7, commit=True)
+    fill(log, 2)
+    change(log.segments.last.path, 50, b"\x08")  # the last byte of the producer id
+    list(prepare_truncation(log, 3))
+    truncate(log, 3)
+    assert not log.producers.open_transactions()
+
+
 @pytest.mark.parametrize("offset", [6, 8, 10])
 def test_a_truncation_may_differ_from_the_prepared_one(home, offset):
     log = home.open()
@@ -200,6 +210,18 @@ def test_batches_that_are_copied_again_after_a_full_truncation_do_not_pass_for_d
     assert killed(home, log).log_end_offset == 6
 
 
+def test_a_truncation_that_damage_lowers_leaves_no_savepoint_past_the_end(home):
+    fill(log := home.open(), 10)
+    savepoint(log)
+    size = log.size // 10
+    fill(log, 2)
+    change(log.segments.last.path, 9 * size, b"!" * 2 * size)
+    log.segments.last.verify(9)
+    truncate(log, 10)
+    assert log.log_end_offset == 9
+    assert not set(SAVEPOINT_FILES) & set(home.files())
+
+
 def test_a_closed_logs_indexes_are_durable_although_its_savepoint_was_current():
     home = PartitionDir("/orders-0", PowerLossFileSystem())
     fill(log := home.open(), 3)
@@ -221,6 +243,17 @@ def test_a_savepoint_is_ignored_once_another_release_has_rewritten_the_log(home)
     path.write_bytes(stale)
     assert killed(home, log).producers.ids() == [8]
     assert not path.exists()
+
+
+def test_the_savepoint_of_a_deleted_log_is_not_written_into_its_successors_directory(home):
+    fill(log := home.open(), 3)
+    log.savepoints.request()
+    job = log.begin_flush()
+    Path(home.directory).rename(f"{home.directory}-delete")
+    log.abandon()
+    fill(home.open(), 1)
+    job.run()
+    assert not set(SAVEPOINT_FILES) & set(home.files())
 
 
 def test_known_damage_below_the_savepoint_is_found_again(home):

@@ -2,12 +2,12 @@
 
 import asyncio
 import errno
-import os
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import wraps
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -38,7 +38,6 @@ class Volume(MemoryFileSystem):
     is_persistent = True
     inode_counts = (0, 0)
     rejects_segments = False
-    rejection = errno.EDQUOT
     rejected = 0
 
     def inodes(self, path: str) -> tuple[int, int]:
@@ -47,7 +46,7 @@ class Volume(MemoryFileSystem):
     def open(self, path: str, **flags: bool) -> File:
         if self.rejects_segments and flags.get("create") and path.endswith(".log"):
             self.rejected += 1
-            raise OSError(self.rejection, os.strerror(self.rejection))
+            raise OSError(errno.EDQUOT, "Disk quota exceeded")
         return super().open(path, **flags)
 
 
@@ -357,16 +356,30 @@ async def test_a_failed_roll_fails_no_append_and_is_retried_later() -> None:
 
 
 @in_loop
-async def test_a_roll_that_takes_the_log_offline_fails_its_append() -> None:
+async def test_a_roll_that_takes_the_log_offline_fails_its_append(monkeypatch) -> None:
+    async with running() as storage:
+        log = storage.log()
+        storage.write(log)
+        storage.wait(10 * HOUR)
+        with monkeypatch.context() as patch, pytest.raises(KafkaError):
+            patch.setattr(storage.fs, "stat", Mock(side_effect=OSError(errno.EIO, "I/O error")))
+            storage.write(log)
+        assert log.offline and log.log_end_offset == 1
+
+
+@in_loop
+async def test_a_roll_that_lacks_descriptors_fails_no_append(monkeypatch) -> None:
+    fail = Mock(side_effect=OSError(errno.EMFILE, "Too many open files"))
     async with running() as storage:
         log = storage.log()
         storage.write(log)
         storage.wait(10 * HOUR)
         storage.fs.rejects_segments = True
-        storage.fs.rejection = errno.EIO
-        with pytest.raises(KafkaError):
+        with monkeypatch.context() as patch:
+            patch.setattr(storage.fs, "require_spare_descriptors", fail)
+            patch.setattr(storage.fs, "sync_dir", fail)
             storage.write(log)
-        assert log.offline and log.log_end_offset == 1
+        assert (len(log.segments), len(read_values(log))) == (1, 2)
 
 
 # -- costs ------------------------------------------------------------------------------------
