@@ -1,4 +1,4 @@
-"""The file of a log's compaction bounds."""
+"""A log's compaction bounds: their file, and the effects of a truncation."""
 
 import random
 
@@ -6,7 +6,7 @@ import pytest
 
 from kavka.storage.log.compaction_bounds import Bounds, StoredBounds
 from kavka.storage.log.truncation import truncate, truncate_diverged
-from tests.support.logs import PartitionDir, append, batch, topic_config
+from tests.support.logs import PartitionDir, append, topic_config
 from tests.support.power_loss_fs import PowerLossFileSystem
 
 
@@ -56,8 +56,10 @@ def test_the_bounds_do_not_cover_records_that_follow_a_truncation(tmp_path):
 def test_gaps_do_not_make_a_log_overcompacted_that_was_never_compacted(tmp_path):
     home = PartitionDir(str(tmp_path))
     log = home.open()
-    for offset in (0, 1, 10):
-        log.append_as_follower(batch("v", base_offset=offset, leader_epoch=0)[1])
+    append(log, "a")
+    append(log, "b")
+    log.skip_to(10)
+    append(log, "c")
     log.close()
     log = home.open(clean=False)
     truncate_diverged(log, 1)
