@@ -126,7 +126,7 @@ class TransactionCoordinator:
             logger=log,
         )
         self._expiration = TransactionExpiration(
-            settings, self._owned, self.run, self._journal, clock, call_later
+            settings, self._owned, self.run, self.when_idle, self._journal, clock, call_later
         )
 
     @classmethod

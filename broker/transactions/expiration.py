@@ -35,6 +35,7 @@ class TransactionExpiration:
     """Periodic checks that abort timed-out transactions and delete expired transactional ids.
 
     ``run`` executes the effects (writes and responses) that a transaction's state machine returns.
+    ``when_idle`` delays a call briefly while a transactional id is busy.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class TransactionExpiration:
         settings: TransactionSettings,
         partitions: Iterable[TransactionPartition],
         run: Callable[[TransactionPartition, Transaction, list[TransactionEffect]], None],
+        when_idle: Callable[[str, Callable[[], None]], None],
         journal: Journal,
         clock: Clock,
         call_later: CallLater,
@@ -49,6 +51,7 @@ class TransactionExpiration:
         self._settings = settings
         self._partitions = partitions
         self._run = run
+        self._when_idle = when_idle
         self._journal = journal
         self._clock = clock
         self._call_later = call_later
@@ -84,22 +87,30 @@ class TransactionExpiration:
     def _abort_timed_out(self, owned: TransactionPartition) -> Job:
         """Abort the transactions that have exceeded their timeout, and fence their producers."""
         for name in [*owned.transactions.unfinished]:
-            now_ms = self._clock.wall_ms()
             transaction = owned.transactions.unfinished.get(name)
-            if transaction is not None and transaction.has_timed_out(now_ms):
-                image = transaction.current
-                log.info(
-                    "Transaction timed out and was aborted id=%.128s producer=%d epoch=%d "
-                    "partitions=%d open_ms=%d",
-                    name,
-                    image.producer_id,
-                    image.producer_epoch,
-                    len(image.partitions),
-                    now_ms - image.start_ms,
-                )
-                self._run(owned, transaction, transaction.time_out(now_ms))
+            if transaction is not None and transaction.exceeds_timeout(self._clock.wall_ms()):
+                # Wait in line, or the producer's requests could keep the id busy at every check.
+                self._when_idle(name, partial(self._abort, owned, name))
                 yield _ABORT_COST
             yield 1
+
+    def _abort(self, owned: TransactionPartition, name: str) -> None:
+        """Abort a timed-out transaction, unless it is still busy, has ended or was unloaded."""
+        now_ms = self._clock.wall_ms()
+        transaction = owned.transactions.unfinished.get(name)
+        if transaction is None or not transaction.has_timed_out(now_ms):
+            return
+        image = transaction.current
+        log.info(
+            "Transaction timed out and was aborted id=%.128s producer=%d epoch=%d "
+            "partitions=%d open_ms=%d",
+            name,
+            image.producer_id,
+            image.producer_epoch,
+            len(image.partitions),
+            now_ms - image.start_ms,
+        )
+        self._run(owned, transaction, transaction.time_out(now_ms))
 
     # -- transactional id expiration ----------------------------------------------------------
 

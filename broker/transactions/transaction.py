@@ -270,7 +270,8 @@ class Transaction:
 
         ``transaction_v2`` is set if a partition leader sends the request on behalf of a producer
         that uses transaction version 2 (KIP-890). With ``sync``, the transaction's state is flushed
-        from this change on.
+        from this change on. With ``is_from_client``, a request that changes nothing is stored too
+        (:meth:`_confirm_retry`).
         """
         error = ErrorCode.CONCURRENT_TRANSACTIONS if self.busy else self._check_identity(identity)
         if error is not ErrorCode.NONE:
@@ -377,14 +378,14 @@ class Transaction:
             image, callback, ProducerResult(ErrorCode.NONE, _successor(image)), NO_IDENTITY
         )
 
-    def has_timed_out(self, now_ms: int) -> bool:
+    def exceeds_timeout(self, now_ms: int) -> bool:
         """Return whether the transaction has been ongoing for longer than its timeout."""
         current = self.current
-        return (
-            current.state is TransactionState.ONGOING
-            and not self.busy
-            and current.start_ms + current.timeout_ms < now_ms
-        )
+        return current.state is _ONGOING and current.start_ms + current.timeout_ms < now_ms
+
+    def has_timed_out(self, now_ms: int) -> bool:
+        """Return whether the transaction exceeds its timeout, and can be aborted now."""
+        return self.exceeds_timeout(now_ms) and not self.busy
 
     def time_out(self, now_ms: int) -> list[TransactionEffect]:
         """Abort a timed-out transaction and fence its producer."""

@@ -186,3 +186,18 @@ def test_the_retries_of_a_batch_are_not_held_again():
         ending.next_identity, lambda: ending.timers.advance(HOLD_SECONDS), add=True
     )
     assert code is CONCURRENT
+
+
+def test_a_transaction_times_out_although_its_producer_keeps_it_busy():
+    harness = Harness()
+    identity = harness.init(timeout_ms=1).identity
+    harness.add(identity, P0)
+    harness.log.replicates = False
+    codes = []
+    for _ in range(2):  # as a producer does that sends offsets again and again
+        harness.transactions.add_for_client("x", identity, [P0], codes.append, lambda: False)
+        harness.timers.advance(harness.transactions.settings.timeout_check_interval_ms / 1000)
+        harness.log.replicates = True
+        harness.log.replicate()
+    assert codes == [NONE, ErrorCode.PRODUCER_FENCED]
+    assert harness.state() == "CompleteAbort"
