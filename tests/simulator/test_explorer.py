@@ -10,6 +10,7 @@ from kavka.broker.health.lost_records import LostRecords
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.partition import Partition
+from kavka.storage.producers.state import ProducerState
 from tests.simulator.damage import segment_files
 from tests.simulator.explorer import features
 from tests.simulator.explorer.exposure import Exposure, Loss
@@ -146,6 +147,20 @@ def test_a_fatal_error_needs_a_cause(action, code, monkeypatch):
 
     monkeypatch.setattr(Partition, "append_as_leader", reject)
     assert run(standalone("", action)).promise == "unexpected error"
+
+
+def test_the_expiry_of_a_transactional_producer_alone_excuses_no_error(monkeypatch):
+    check = ProducerState._check_client
+
+    def reject_unknown(state, entry, header):
+        if entry is None and header.base_sequence > 0:
+            raise KafkaError(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER, "unknown producer")
+        return check(state, entry, header)
+
+    schedule = standalone("", "commit-transaction idle-days commit-transaction")
+    assert run(schedule).problem is None
+    monkeypatch.setattr(ProducerState, "_check_client", reject_unknown)
+    assert run(schedule).promise == "unexpected error"
 
 
 @pytest.mark.parametrize(("fault", "void"), [("fail-disk", 0), ("cut-power", 1)])

@@ -50,7 +50,7 @@ class Aims:
         retries = counts[_RETRIES]
         if self._write_unreplicated(topic, node, rng) != topic:
             self._site.sleep(rng.uniform(3.3, _RETRY_PATIENCE))
-            return True
+            return True  # presumably, because a coordinator's retries are not counted
         is_retried = self._until(lambda: counts[_RETRIES] > retries, _PATIENCE)
         self._site.sleep(0.02)
         return is_retried

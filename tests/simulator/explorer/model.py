@@ -165,6 +165,7 @@ class Ledger:
         self.may_have_lost_flushed_records = False
         self.has_namesake = False  # a deleted one, whose leader may not know of that
         self.highest_end = 0  # of any leader's log
+        self.known_by_marker: set[int] = set()  # producers unknown to a replica until their marker
         # the consumer group
         self.position = Position()
         self.last_commit_at = 0.0

@@ -8,7 +8,7 @@ from unittest import mock
 from kavka.broker.fetch.delayed_fetch import DelayedFetch
 from kavka.broker.health.lost_records import LostRecords
 from kavka.broker.produce.fast_path import ProduceFastPath
-from kavka.protocol.records.batch import iter_batches, read_header
+from kavka.protocol.records.batch import BatchHeader, iter_batches, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.repair.repairer import Repairer
@@ -18,6 +18,7 @@ from kavka.storage.log.append import AppendInfo
 from kavka.storage.log.flush import FlushJob
 from kavka.storage.log.log import Log
 from kavka.storage.maintenance import truncated
+from kavka.storage.producers.state import ProducerState
 from tests.simulator.explorer.appends import Appends
 from tests.simulator.explorer.model import Model
 from tests.simulator.node import Node
@@ -58,6 +59,7 @@ class Observer:
 
     def __init__(self, model: Model) -> None:
         self._site = model.site
+        self._ledgers = model.ledgers
         self._appends = Appends(model)
         self._histories: dict[tuple[TopicPartition, int], tuple] = {}  # by leader epoch
         self.damaged: set[tuple[Node, str]] = set()
@@ -74,6 +76,7 @@ class Observer:
             stack.enter_context(_tap(Partition, "become_leader", self._check_epoch))
             stack.enter_context(_tap(Log, "append_as_follower", self._note_gaps))
             stack.enter_context(_tap(Partition, "become_leader", self._note_leader))
+            stack.enter_context(_tap(ProducerState, "_add_entry", self._note_new_producer))
             stack.enter_context(_tap(DelayedFetch, "park", self._count_waiting_fetch))
             stack.enter_context(_tap(Log, "finish_flush", self._count_overlapped_flush))
             stack.enter_context(_tap_result(ReplicaManager, "append", self._note_batches))
@@ -104,6 +107,11 @@ class Observer:
     def _note_batch(self, info: tuple, _: object, partition: Partition, header, *__) -> None:
         if not AppendInfo(*info).duplicate:
             self._appends.note(partition, [header])
+
+    def _note_new_producer(self, state: ProducerState, header: BatchHeader) -> None:
+        ledger = self._ledgers.get(state.name.removesuffix("-0"))
+        if ledger and header.is_control:
+            ledger.known_by_marker.add(header.producer_id)
 
     def _count_waiting_fetch(self, fetch: DelayedFetch) -> None:
         if fetch._body.replica_id < 0:

@@ -216,12 +216,23 @@ class Transactor(_Writer):
             return True
         if ledger is None or code not in DATA_LOSS_ERRORS:
             return False
-        # As in Kafka, the marker of a forgotten producer leaves it without a sequence to continue.
-        last = self._last_writes.get(ledger)
-        if last and ledger.may_have_forgotten_producer(last, self.world.now):
+        if code is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and self._may_lack_sequence(ledger):
             return True
         written_at = self._written_at.get(ledger, self._began_at)
         return forgot_at[ledger.name] >= written_at or not ledger.is_open
+
+    def _may_lack_sequence(self, ledger: Ledger) -> bool:
+        """Return whether a leader may have forgotten this producer, and expect sequence 0.
+
+        A forgotten producer may usually continue with any sequence. As in Kafka, it may not once a
+        marker has made it known again, nor inside a transaction of version 2.
+        """
+        last = self._last_writes.get(ledger)
+        if last is None or not ledger.may_have_forgotten_producer(last, self.world.now):
+            return False
+        if self._session.is_v2:
+            return last.transaction is self._open
+        return self._session.identity["producer_id"] in ledger.known_by_marker
 
     async def initialize(self) -> None:
         """Begin a new epoch, which ends any earlier transaction."""
