@@ -23,7 +23,7 @@ NOT_LOGS = {
     "broker/fetch/sessions.py": {"entry"},
     "broker/produce/decision.py": {"write"},
     "broker/produce/write.py": {"result"},
-    "replication/replicas/replica_manager.py": {"outcome"},
+    "replication/replicas/controller_requests.py": {"outcome"},
     "storage/inspect/check_partition.py": {"self._producers"},
 }
 """The other objects whose attributes have the same names, by the module that assigns them."""
