@@ -18,10 +18,11 @@ from tests.support.kafka_node import KafkaNode
 MAY_REPEAT = "some finished records may be delivered again"
 
 
-def progress(broker, name) -> ShareOffset:
-    """Return the progress of the group ``name`` in the topic of that name."""
+def progress(broker, name, topic=None) -> ShareOffset:
+    """Return the progress of the group ``name``, by default in the topic of that name."""
     options = ConnectionOptions(broker.bootstrap, None, {})
-    return options.run(lambda client: share_offsets(client, [name]))[name][TopicPartition(name, 0)]
+    found = options.run(lambda client: share_offsets(client, [name]))
+    return found[name][TopicPartition(topic or name, 0)]
 
 
 def set_start(broker, name, offset) -> None:
@@ -54,25 +55,31 @@ def like_kafka(offset: ShareOffset) -> ShareOffset:
     return offset._replace(start=offset.start - 10)
 
 
-@pytest.mark.parametrize("has_backup", [False, True])
-def test_finished_group_goes_on_at_the_end(old, new, topic, tmp_path, monkeypatch, has_backup):
-    def run(*options):
-        if has_backup:
-            copy_group(old, tmp_path, topic, *options)
-        return copy_group(tmp_path if has_backup else old, new, topic, *options)
-
+@pytest.mark.parametrize("is_renamed", [False, True])
+def test_finished_group_goes_on_at_the_end(old, new, topic, monkeypatch, is_renamed):
+    copied = f"{topic}-copy" if is_renamed else topic
+    options = ("--as", copied) if is_renamed else ()
     fill(old, topic)
     set_start(old, topic, 20)
     with changed_progress(monkeypatch, old, like_kafka):
-        assert MAY_REPEAT not in run()
-        assert progress(new, topic).start == 20
+        assert MAY_REPEAT not in copy_group(old, new, topic, *options)
+        assert progress(new, topic, copied).start == 20
         send(producer(old), topic, range(5))
-        assert MAY_REPEAT in run()
-        assert progress(new, topic).start == 20
-        run("--verify")
+        assert MAY_REPEAT in copy_group(old, new, topic, *options)
+        assert progress(new, topic, copied).start == 20
+        copy_group(old, new, topic, *options, "--verify")
 
 
-def test_job_that_arrives_after_the_lag_was_read_is_not_skipped(old, new, topic, monkeypatch):
+def test_finished_group_is_restored_at_the_end(old, new, topic, tmp_path, monkeypatch):
+    fill(old, topic)
+    set_start(old, topic, 20)
+    with changed_progress(monkeypatch, old, like_kafka):
+        copy_group(old, tmp_path, topic)
+    assert MAY_REPEAT not in copy_group(tmp_path, new, topic)
+    assert progress(new, topic).start == 20
+
+
+def test_jobs_that_arrive_between_the_reads_are_not_skipped(old, new, topic, monkeypatch):
     def then_produce(offset):
         send(producer(old), topic, [1])
         return like_kafka(offset)
@@ -81,7 +88,10 @@ def test_job_that_arrives_after_the_lag_was_read_is_not_skipped(old, new, topic,
     set_start(old, topic, 20)
     with changed_progress(monkeypatch, old, then_produce):
         copy_group(old, new, topic)
-    assert progress(new, topic).start <= 20
+        assert progress(new, topic).start <= 20
+        set_start(new, topic, 20)  # as by a copy without lag
+        copy_group(old, new, topic)
+    assert progress(new, topic).start == 20
 
 
 def test_group_that_has_done_more_on_the_target_is_refused(old, new, topic, monkeypatch):
@@ -92,6 +102,32 @@ def test_group_that_has_done_more_on_the_target_is_refused(old, new, topic, monk
         assert progress(new, topic).start == 5
         set_start(new, topic, 16)
         assert "5 at the source, and 16 on the target" in refusal(old, new, "--topic", topic)
+
+
+def test_target_that_is_past_an_unfinished_job_is_refused(old, new, topic):
+    with worker(old, topic) as consumer:
+        finish(consumer, take_new_jobs(old, consumer, topic, 20), released=[4])
+    copy_group(old, new, topic)
+    set_start(new, topic, 10)  # as by a member that joined at the end, before more jobs were copied
+    for options in ((), ("--verify",)):
+        assert "4 at the source, and 10 on" in refusal(old, new, "--topic", topic, *options)
+
+
+def test_backup_keeps_an_unfinished_job_of_a_rewound_group(old, new, topic, tmp_path):
+    with worker(old, topic) as consumer:
+        finish(consumer, take_new_jobs(old, consumer, topic, 20))
+    copy_group(old, tmp_path, topic)
+    set_start(old, topic, 0)
+    send(producer(old), topic, [20])
+    with member(old, topic) as consumer:
+        done = 0
+        while done < 21:
+            jobs = wait_for("jobs", lambda: list(consumer.poll(1)))
+            done = jobs[-1].offset() + 1
+            finish(consumer, jobs, released=[4])
+    copy_group(old, tmp_path, topic)
+    copy_group(tmp_path, new, topic)
+    assert progress(new, topic).start == 4
 
 
 def test_backup_follows_a_group_that_is_rewound(old, new, topic, tmp_path):
@@ -109,6 +145,19 @@ def test_unreadable_start_offset_is_read_again(old, new, topic, monkeypatch):
     set_start(old, topic, 7)
     with changed_progress(monkeypatch, old, lambda offset: errors.pop() if errors else offset):
         copy_group(old, new, topic)
+    assert progress(new, topic).start == 7
+
+
+def test_backup_keeps_a_start_offset_that_has_become_unreadable(
+    old, new, topic, tmp_path, monkeypatch
+):
+    unreadable = ShareOffset(error=KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR))
+    fill(old, topic)
+    set_start(old, topic, 7)
+    copy_group(old, tmp_path, topic)
+    with changed_progress(monkeypatch, old, lambda _: unreadable):
+        assert f"Group {topic}" in refusal(old, tmp_path, "--topic", topic)
+    assert "--snapshot" not in copy_group(tmp_path, new, topic)
     assert progress(new, topic).start == 7
 
 
@@ -177,6 +226,11 @@ def test_kafkas_finished_jobs_are_not_repeated(kafka, new, topic):
     for options in ((), ("--verify",)):
         copy_group(kafka, new, topic, *options)
     assert progress(new, topic).start == 200
+
+    with member(kafka, topic) as consumer:  # any acknowledgement ends the trailing
+        finish(consumer, wait_for("jobs", lambda: list(consumer.poll(1))), released=[200])
+    assert progress(kafka, topic).start == 200
+    copy_group(kafka, new, topic)
 
 
 @pytest.mark.long

@@ -3,7 +3,6 @@
 import asyncio
 import random
 import time
-from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
@@ -303,15 +302,13 @@ class BackupRun(Copier):
         copied, number = set(map(self._renamed, topics)), self._store.manifest.next_snapshot
         for name, stored in self._backup.snapshot.groups.items():
             group = groups.get(name, GroupState(False, {}))
-            if self._options.groups(name) and isinstance(group, GroupState):
-                present = defaultdict(set)
-                for tp in (*group.offsets, *group.unreadable):
-                    if tp.topic in topics:
-                        present[self._renamed(tp.topic)].add(tp.partition)
-                for topic in copied.intersection(stored.offsets):
-                    if topic not in present:
-                        stored.deleted.setdefault(topic, number)
-                    elif stored.is_share and group.is_share:  # see GroupState.furthest_offset
-                        stored.keep_only(topic, present[topic])
-                    else:
-                        stored.forget(topic)  # the current offsets are written next
+            if not self._options.groups(name) or not isinstance(group, GroupState):
+                continue
+            if any(tp.topic in topics for tp in group.unreadable):
+                continue  # the group fails, and keeps its stored offsets
+            present = {self._renamed(tp.topic) for tp in group.offsets if tp.topic in topics}
+            for topic in copied.intersection(stored.offsets):
+                if topic in present:
+                    stored.forget(topic)  # the current offsets are written next
+                else:
+                    stored.deleted.setdefault(topic, number)

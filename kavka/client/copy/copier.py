@@ -253,13 +253,14 @@ class Copier:
             source, written = ours.get(name), self._committed.get(name, {})
             if not isinstance(source, GroupState):
                 source = GroupState(False, {})
-            copied = {
-                tp._replace(topic=self._renamed(tp.topic)): source.furthest_offset(tp)
+            originals = {
+                tp._replace(topic=self._renamed(tp.topic)): tp
                 for tp in source.offsets
                 if not self._options.new_name or self._options.topics(tp.topic)
             }
             for tp, commit in group.offsets.items():
-                is_ahead = commit.offset > copied.get(tp, -1) and commit != written.get(tp)
+                copied = source.offset_for(originals[tp], commit.offset) if tp in originals else -1
+                is_ahead = commit.offset > copied and commit != written.get(tp)
                 if group.is_active or is_ahead:
                     topics.add(tp.topic)
         return topics
@@ -624,16 +625,14 @@ class Copier:
         pairs: Mapping[TopicPartition, Pair],
     ) -> dict[TopicPartition, Commit]:
         """Return a group's offsets in the copied partitions, none beyond the copied records."""
-        earlier = found.offsets if found and found.is_share else {}
+        earlier = found.offsets if found else {}
         wanted = {}
         is_lowered = False
         has_backlog = False
         for tp, commit in group.offsets.items():
             if not (pair := pairs.get(tp)):
                 continue
-            old = earlier.get(pair.target.tp, commit)
-            is_from_earlier_copy = commit.offset < old.offset <= group.furthest_offset(tp)
-            offset = old.offset if is_from_earlier_copy else commit.offset
+            offset = group.offset_for(tp, earlier.get(pair.target.tp, commit).offset)
             end = pair.source.extent.stable
             is_lowered |= offset > end
             has_backlog |= offset < end

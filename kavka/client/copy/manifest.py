@@ -108,12 +108,6 @@ class Group(msgspec.Struct):
         self.offsets.pop(topic, None)
         self.deleted.pop(topic, None)
 
-    def keep_only(self, topic: str, partitions: set[int]) -> None:
-        """Remove a topic's offsets in all other partitions, and count the rest as current."""
-        stored = self.offsets[topic].items()
-        self.offsets[topic] = {index: each for index, each in stored if index in partitions}
-        self.deleted.pop(topic, None)
-
 
 class Snapshot(msgspec.Struct):
     """The source as a run saw it, and what earlier runs saw of its other topics and groups."""

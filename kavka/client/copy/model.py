@@ -94,16 +94,20 @@ class GroupState(msgspec.Struct):
     offsets: dict[TopicPartition, Commit]
     is_active: bool = False
     # Only a cluster's share groups have the rest.
-    finished_counts: dict[TopicPartition, int] = {}  # offsets that need no further delivery
+    # The bounds of the number of finished offsets, which differ if records arrived meanwhile.
+    finished_counts: dict[TopicPartition, range] = {}
     unreadable: dict[TopicPartition, KafkaError] = {}  # these may have an offset too
 
-    def furthest_offset(self, tp: TopicPartition) -> int:
-        """Return the highest offset that this or an earlier copy can have given the group.
+    def offset_for(self, tp: TopicPartition, on_target: int) -> int:
+        """Return the offset for a target on which the group already has one.
 
-        A share group's copy goes on at the end offset if it has no lag. That is above the start
-        offset that the source reports once new records have arrived.
+        A share group without lag is copied to its end offset. When new records arrive, Kafka still
+        reports a lower start offset, until the next acknowledgement. The target is then ahead,
+        with exactly the number of finished offsets. Any other offset may be past an open job.
         """
-        return max(self.offsets[tp].offset, self.finished_counts.get(tp, 0))
+        offset = self.offsets[tp].offset
+        is_earlier_end = on_target in self.finished_counts.get(tp, ())
+        return max(offset, on_target) if is_earlier_end else offset
 
 
 class Access(msgspec.Struct):
