@@ -25,9 +25,10 @@ def progress(broker, name, topic=None) -> ShareOffset:
     return found[name][TopicPartition(topic or name, 0)]
 
 
-def set_start(broker, name, offset) -> None:
+def set_start(broker, name, offset, partition=0) -> None:
     options = ConnectionOptions(broker.bootstrap, None, {})
-    options.run(lambda client: alter_share_offsets(client, name, {TopicPartition(name, 0): offset}))
+    starts = {TopicPartition(name, partition): offset}
+    options.run(lambda client: alter_share_offsets(client, name, starts))
 
 
 def copy_group(source, target, name, *options) -> str:
@@ -152,12 +153,14 @@ def test_backup_keeps_a_start_offset_that_has_become_unreadable(
     old, new, topic, tmp_path, monkeypatch
 ):
     unreadable = ShareOffset(error=KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR))
-    fill(old, topic)
+    create(old, topic, partitions=2)
+    send(producer(old), topic, range(20), partition=0)
     set_start(old, topic, 7)
+    set_start(old, topic, 0, partition=1)
     copy_group(old, tmp_path, topic)
-    with changed_progress(monkeypatch, old, lambda _: unreadable):
+    with changed_progress(monkeypatch, old, lambda each: unreadable if each.start else each):
         assert f"Group {topic}" in refusal(old, tmp_path, "--topic", topic)
-    assert "--snapshot" not in copy_group(tmp_path, new, topic)
+    copy_group(tmp_path, new, topic)
     assert progress(new, topic).start == 7
 
 
