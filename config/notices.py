@@ -180,7 +180,8 @@ def unreachable_address(config: BrokerConfig) -> list[str]:
     return [
         f"WARNING: clients cannot reach the advertised {', '.join(unreachable)}, because the "
         f"broker listens only on {bound}. To listen on all interfaces, as Kafka does, set "
-        f"{remedy}. If a proxy on this machine forwards that address, set host.name={bound}"
+        f"{remedy}. If that address leads to {bound}, as through a proxy or a tunnel, set "
+        f"host.name={bound}"
     ]
 
 
@@ -191,8 +192,10 @@ def new_group_types(config: BrokerConfig) -> list[str]:
     so the classic groups of that partition lose their later offsets too.
     """
     release = config.fixed_release
+    is_old = release is not None and release < _SKIPS_UNKNOWN_GROUPS
     offers_new_groups = config.get_str("compatibility") == "latest"
-    if release is None or release >= _SKIPS_UNKNOWN_GROUPS or not offers_new_groups:
+    can_return_to_kafka = not config.embedded  # Kafka needs the metadata in ZooKeeper
+    if not (is_old and offers_new_groups and can_return_to_kafka):
         return []
     name = "inter.broker.protocol.version"
     return [

@@ -353,7 +353,12 @@ def test_a_broker_for_local_clients_gets_no_warning(setting: str) -> None:
     ],
 )
 def test_an_old_protocol_version_warns_of_new_group_types(settings: str, is_warned: bool) -> None:
-    assert ("set compatibility=2.3.0" in warning_text(None, {}, *settings.split())) == is_warned
+    warnings = warning_text(None, {}, *settings.split(), "zookeeper.connect=localhost:2181")
+    assert ("set compatibility=2.3.0" in warnings) == is_warned
+
+
+def test_a_standalone_broker_has_no_way_back_to_warn_of() -> None:
+    assert warning_text(None, {}, "inter.broker.protocol.version=2.8") == ""
 
 
 def test_a_mapping_is_loaded_like_a_file(file: Path) -> None:
