@@ -377,8 +377,8 @@ _ROWS: Final[tuple[_Row, ...]] = (
      "Selects the replica that consumers read from: the leader, or a replica in the consumer's "
      "rack (KIP-392)."),
     ("inter.broker.protocol.version", STRING, "4.3-IV0", KAFKA_VERSION, MEDIUM, FIXED,
-     "The Kafka release that tools see. If set, brokers send each other only requests of Kafka "
-     "2.3 or older, for a cluster that contains Kafka brokers."),
+     "The Kafka release that tools see. If set, brokers control and replicate with the requests "
+     "of Kafka 2.3 or older, for a cluster that contains Kafka brokers."),
     ("num.replica.fetchers", INT, 1, None, HIGH, CLUSTER,
      "Number of replica fetchers per source broker."),
     ("replica.lag.time.max.ms", LONG, 30000, None, HIGH, FIXED,

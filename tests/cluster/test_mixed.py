@@ -10,8 +10,10 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import NewPartitions
 from kazoo.client import KazooClient
 
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages import k10_find_coordinator as k10
 from kavka.protocol.messages import k43_elect_leaders as k43
+from kavka.protocol.messages.k00_produce import ProduceResponse
 from tests import encryption
 from tests.cluster.kafka_cluster import Cluster, running_cluster
 from tests.cluster.verifiable_writer import Writer, log_bytes, verify_records
@@ -19,7 +21,8 @@ from tests.java import class_path
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.kafka_process import running_kafka
-from tests.support.wire import WireClient
+from tests.support.logs import batch
+from tests.support.wire import WireClient, produce_request
 from tests.support.zookeeper import ZooKeeper, needs_zookeeper
 
 pytestmark = [pytest.mark.cluster, pytest.mark.java, needs_zookeeper]
@@ -160,13 +163,10 @@ def mixed(zookeeper: ZooKeeper, tmp_path: Path) -> Iterator[Mixed]:
         ours.stop()
 
 
-def transact(mixed: Mixed, topic: str) -> int:
-    """Run transactions through each broker's coordinator to leaders on every broker.
-
-    Return the number of committed records.
-    """
+def ids_by_coordinator(mixed: Mixed) -> dict[int, str]:
+    """Return a transactional id for each broker, which coordinates it."""
     by_coordinator: dict[int, str] = {}
-    committed = number = 0
+    number = 0
     with WireClient(mixed.ours[1].port) as client:
         while len(by_coordinator) < 3:
             number += 1
@@ -175,7 +175,16 @@ def transact(mixed: Mixed, topic: str) -> int:
             response = client.call(request, k10.FindCoordinatorResponse, 1)
             if response.node_id >= 0:
                 by_coordinator.setdefault(response.node_id, name)
-    for name in by_coordinator.values():
+    return by_coordinator
+
+
+def transact(mixed: Mixed, topic: str) -> int:
+    """Run transactions through each broker's coordinator to leaders on every broker.
+
+    Return the number of committed records.
+    """
+    committed = 0
+    for name in ids_by_coordinator(mixed).values():
         producer = Producer({"bootstrap.servers": mixed.bootstrap, "transactional.id": name})
         producer.init_transactions(30)
         for kept in (True, False):
@@ -270,6 +279,19 @@ def test_a_mixed_cluster_with_kafka_works_under_either_controller(mixed: Mixed) 
             return len(copies) == 1 and bool(copies.pop())
 
         wait_for(f"three equal copies of {name}", equal)
+
+
+@pytest.mark.long
+def test_a_partition_that_kafkas_coordinator_cannot_add_gets_no_transaction(mixed: Mixed) -> None:
+    """With transaction version 2, nobody would end it. Older producers have added it themselves."""
+    mixed.ours.create(TOPIC, replica_assignment=[[1]])
+    _, records = batch("a", producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)
+    request = produce_request(TOPIC, bytes(records))
+    request.transactional_id = ids_by_coordinator(mixed)[KAFKA_ID]
+    with WireClient(mixed.ours[1].port, timeout=60) as client:
+        for version, expected in ((12, ErrorCode.NOT_ENOUGH_REPLICAS), (11, ErrorCode.NONE)):
+            (topic,) = client.call(request, ProduceResponse, version).responses
+            assert topic.partition_responses[0].error_code == expected
 
 
 @pytest.mark.long
