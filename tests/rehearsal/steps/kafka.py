@@ -18,6 +18,8 @@ from tests.rehearsal.step import by_hand, lacks, replicated, step
 from tests.rehearsal.steps.machines import one_broker_each
 from tests.support.kafka_node import KafkaNode
 
+# In the order in which the manual removes them.
+FOR_KAFKA_2_3 = {"compatibility": "2.3.0", "inter.broker.protocol.version": "2.3"}
 NOT_IN_KAFKA_2_3 = (
     "public-access",
     "replaced-certificate",
@@ -57,12 +59,14 @@ def copy_from_kafka(site, load):
     site.topics[topic.name] = topic
 
 
-@step("migration.md#move-back-to-kafka")
+@step("migration.md#with-mirrormaker")
 def mirror_to_kafka(site, load):
     page = (Path(__file__).parents[3] / "docs/migration.md").read_text()
     from_manual = re.search(r"^clusters=old,new\n[^`]*", page, re.MULTILINE)[0]
     orders = site.topics["orders"]
     with _running_kafka(site) as kafka, (site.directory / "mirror.log").open("w") as log:
+        limit = "--entity-type brokers --entity-default --add-config message.max.bytes=10485760"
+        site.local(f"configs alter --bootstrap-server {kafka.bootstrap} {limit}")
         own = {f"old.{name}": value for name, value in site.admin_settings().items()}
         own |= {"old.bootstrap.servers": site.bootstrap, "new.bootstrap.servers": kafka.bootstrap}
         own |= {"offset.storage.partitions": 1, "status.storage.partitions": 1}
@@ -95,7 +99,7 @@ def mirror_to_kafka(site, load):
     lacks(*NOT_IN_KAFKA_2_3),
 )
 def hand_to_kafka_and_take_over(site, load):
-    site.settings["inter.broker.protocol.version"] = "2.3"
+    site.settings |= FOR_KAFKA_2_3
     site.restart()
     for machine in site.rolling():
         machine.program = Kafka()
@@ -103,5 +107,6 @@ def hand_to_kafka_and_take_over(site, load):
             shutil.rmtree(disk / ".brokers", ignore_errors=True)
     for machine in site.rolling():
         machine.program = site.program
-    del site.settings["inter.broker.protocol.version"]
-    site.restart()
+    for name in FOR_KAFKA_2_3:  # the point of no return
+        del site.settings[name]
+        site.restart()
