@@ -149,6 +149,13 @@ def test_unreadable_start_offset_is_read_again(old, new, topic, monkeypatch):
     assert progress(new, topic).start == 7
 
 
+def test_missing_start_offset_is_reported(old, new, topic, monkeypatch):
+    fill(old, topic)
+    set_start(old, topic, 7)
+    with changed_progress(monkeypatch, old, lambda _: ShareOffset()):
+        assert f"none in 1 of its partitions, such as {topic}-0" in copy_group(old, new, topic)
+
+
 def test_backup_keeps_a_start_offset_that_has_become_unreadable(
     old, new, topic, tmp_path, monkeypatch
 ):

@@ -598,6 +598,12 @@ class Copier:
         pairs: Mapping[TopicPartition, Pair],
     ) -> None:
         _require_readable(group, pairs.keys())
+        if missing := sorted(tp for tp in group.without_offset if tp in pairs):
+            self._note(
+                f"Group {name}: start offsets, because the source has none in {len(missing)} of "
+                f"its partitions, such as {missing[0]}. If the group has read them, their share "
+                "coordinator is unavailable: copy again, or the group may skip records."
+            )
         wanted = self._target_offsets(name, group, found, pairs)
         if not wanted:
             return

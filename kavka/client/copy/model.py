@@ -97,6 +97,7 @@ class GroupState(msgspec.Struct):
     # The bounds of the number of finished offsets, which differ if records arrived meanwhile.
     finished_counts: dict[TopicPartition, range] = {}
     unreadable: dict[TopicPartition, KafkaError] = {}  # these may have an offset too
+    without_offset: set[TopicPartition] = set()  # unread, or their share coordinator is down
 
     def offset_for(self, tp: TopicPartition, on_target: int) -> int:
         """Return the offset for a target on which the group already has one.

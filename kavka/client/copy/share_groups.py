@@ -52,6 +52,7 @@ def _state_of(
         if error := first.error or progress.error:
             state.unreadable[tp] = error
         if progress.start is None:
+            state.without_offset.add(tp)
             continue
         state.offsets[tp] = Commit(progress.start)
         if tp not in ends or first.lag is None or progress.lag is None:
