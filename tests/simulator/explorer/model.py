@@ -37,6 +37,7 @@ class Transaction:
     finished_at: float = inf  # by then, all its markers were written
     loss: Loss = Loss.NONE  # the worst exposure of its topics
     has_lost_writes: bool = False  # a new leader lacked a batch that may have been part of it
+    identity: tuple[int, int] | None = None  # its own producer id and epoch, in version 2
 
     @property
     def is_exposed(self) -> bool:

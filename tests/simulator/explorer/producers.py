@@ -255,7 +255,7 @@ class Transactor(_Writer):
         if not ledger.is_open:
             return False
         if self._open is None:
-            self._open = Transaction()
+            self._open = self._new_transaction()
             self.transactions.append(self._open)
             self.model.transactions.append(self._open)
         transaction = self._open
@@ -265,6 +265,16 @@ class Transactor(_Writer):
         if rng.random() < self.offset_share and ledger.is_open:
             await self._send_offset(ledger, transaction, end)
         return True
+
+    def _new_transaction(self) -> Transaction:
+        """Return a transaction, which shares the loss of an earlier one whose epoch it reuses."""
+        if not self._session.is_v2:
+            return Transaction()
+        identity = (self._session.identity["producer_id"], self._session.identity["producer_epoch"])
+        for earlier in self.transactions:
+            if earlier.identity == identity and not earlier.is_whole:
+                return Transaction(identity=identity, loss=earlier.loss, has_lost_writes=True)
+        return Transaction(identity=identity)
 
     async def _write(self, ledger: Ledger, rng: Random, transaction: Transaction) -> int:
         """Send one batch until it is acknowledged, and return the offset after it."""
