@@ -28,7 +28,9 @@ def old_library(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Install kafka-python 2.0.2 in a separate directory, since the environment has a newer one."""
     target = tmp_path_factory.mktemp("kafka-python-2.0.2")
     command = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps"]
-    subprocess.run([*command, "--target", str(target), "kafka-python==2.0.2"], check=True)
+    subprocess.run([*command, "--target", str(target), "kafka-python==2.0.2", "six"], check=True)
+    # Its own copy of six cannot be imported by Python 3.12 or later.
+    (target / "six.py").replace(target / "kafka/vendor/six.py")
     return target
 
 
