@@ -82,6 +82,7 @@ def test_a_leader_without_zookeeper_sends_its_clients_to_its_successor(
     cluster.nodes[2].start()
     cluster.zookeeper.cut.clear()
     cluster.wait(lambda: cluster.isr() == {1, 2, 3})
+    pass_time(cluster, 1)  # a follower can join the ISR before the controller has reached it
     assert metadata(cluster, 1) == ({1, 2, 3}, {"t": 3, "later": 3})
 
 
