@@ -50,7 +50,7 @@ def test_a_late_stop_replica_deletes_nothing(cluster, error):
         request.controller_epoch -= 1
     else:
         stop.leader_epoch -= 1
-    response = deliver(cluster, replicas.stop_replica, request)
+    response = deliver(cluster, ControllerRequests(replicas).stop_replica, request)
     assert served(cluster) == [(0, b"kept")]
     assert (response.error_code or response.partition_errors[0].error_code) == error
 

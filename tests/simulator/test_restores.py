@@ -263,7 +263,7 @@ def test_a_replica_that_fails_to_apply_leader_and_isr_is_offline(where, monkeypa
             raise RuntimeError("a bug")
 
     def failing_send(channel: LocalChannel, request, on_response) -> None:
-        if channel._replicas.node_id == 1 and isinstance(request, LeaderAndIsrRequest):
+        if channel._requests._replicas.node_id == 1 and isinstance(request, LeaderAndIsrRequest):
             raise RuntimeError("a bug")
         send(channel, request, on_response)
 

@@ -15,7 +15,7 @@ def reporting_cluster_steps(report):
 
     def send_and_report(channel, request, on_response):
         send(channel, request, on_response)
-        report(channel._replicas.node_id, f"applied {type(request).__name__}")
+        report(channel._requests._replicas.node_id, f"applied {type(request).__name__}")
 
     def write_and_report(store, apply, *operations):
         def apply_and_report(tree):
