@@ -5,6 +5,7 @@ import os
 import random
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -380,6 +381,34 @@ def test_the_first_record_of_a_log_that_was_flushed_while_empty_is_durable() -> 
     for seed in range(10):
         after = PartitionDir("/orders-0", fs.crash(random.Random(seed))).open(clean=False)
         assert read_values(after) == {0: "first"}
+
+
+def test_the_retry_of_a_flush_that_met_a_shortage_syncs_a_new_segments_name() -> None:
+    def fail(path: str) -> None:
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    fs = PowerLossFileSystem()
+    log = PartitionDir("/orders-0", fs).open()
+    log.on_rolled = lambda _: None  # as if a thread were to flush it later
+    append(log, "old")
+    log.flush()
+    log.roll()
+    append(log, "new")
+    job = log.begin_flush()
+    fs.sync_dir = fail
+    job.run()
+    del fs.sync_dir
+    assert job.is_transient
+    with suppress(KafkaError):
+        log.finish_flush(job)
+    log.flush()
+    assert log.recovery_point == 2
+    for seed in range(20):
+        crashed = fs.crash(random.Random(seed), ordered=False)
+        assert read_values(PartitionDir("/orders-0", crashed).open(clean=False)) == {
+            0: "old",
+            1: "new",
+        }
 
 
 @pytest.mark.parametrize("segments", [1, 40])
