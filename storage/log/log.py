@@ -28,6 +28,7 @@ from kavka.protocol.records.batch import (
 )
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import Clock
+from kavka.runtime.clock_jumps import expiry_time_ms
 from kavka.runtime.loggers import get_logger
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem, is_transient
@@ -226,6 +227,14 @@ class Log:
         return self.bounds.may_be_compacted(self.config)
 
     @property
+    def compacted_to(self) -> int:
+        """The offset below which compaction may have removed records, or 0."""
+        if not self.may_be_compacted:
+            return 0
+        # An unfinished pass has not raised ``clean_to``, and a copy lacks ``uncleaned_from``.
+        return max(self.bounds.value.clean_to, self.files.uncleaned_from)
+
+    @property
     def is_overcompacted(self) -> bool:
         """Whether compaction may have removed records in favour of ones that were truncated."""
         return self.bounds.value.overcompacted_to > self.log_start_offset and self.size > 0
@@ -312,6 +321,8 @@ class Log:
         producer = producers.continued_by_all(batches) if has_producers else None
         if has_producers and producer is None:  # after the size check and the roll, as in Kafka
             named = [(named_header(header), view) for header, view in batches]
+            if origin is AppendOrigin.CLIENT and (compacted_to := self.compacted_to):
+                producers.remove_if_outdated(first_header, compacted_to, expiry_time_ms(self.clock))
             duplicate = check_producers(producers, named, origin)
             if duplicate is not None:
                 return AppendInfo.of_duplicate(duplicate, self.log_start_offset)

@@ -108,9 +108,8 @@ def truncate_diverged(log: Log, offset: int) -> None:
     if compaction has reached a transaction whose marker is removed, because its outcome can change.
     """
     end = end_of_batches(log, offset)
-    # An unfinished pass has not raised ``clean_to``, and a copy of a log lacks ``uncleaned_from``.
-    compacted_to = max(log.bounds.value.clean_to, log.files.uncleaned_from)
-    if log.may_be_compacted and log.log_start_offset < min(offset, compacted_to):
+    compacted_to = log.compacted_to
+    if log.log_start_offset < min(offset, compacted_to):
         removes_compacted_batches = offset < compacted_to
         if removes_compacted_batches or _reopens_transaction(log, end, begun_before=compacted_to):
             with log.health.during("store the compaction bounds of"):
