@@ -8,6 +8,7 @@ from random import Random
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages import k09_offset_fetch as k09
+from kavka.protocol.records.batch import iter_records, read_header
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.log.log import Log
 from kavka.wire_client import BrokerUnavailable
@@ -40,6 +41,13 @@ def _epoch_starts(log: Log, start: int) -> tuple:
     """Return the leader epochs that began after offset ``start``, and had records."""
     epochs = {offset: epoch for epoch, offset in log.leader_epochs.entries()}
     return tuple((epoch, at) for at, epoch in epochs.items() if start < at < log.log_end_offset)
+
+
+def _serial_at(log: Log, offset: int) -> int:
+    """Return the serial of the first record in the batch at ``offset``."""
+    data = bytes(log.read(offset, 1, log.log_end_offset).view())
+    first, *_ = iter_records(data, 0, read_header(data), 1 << 20)
+    return int(first.headers[0][1])
 
 
 class Judge:
@@ -159,15 +167,16 @@ class Judge:
 
     def _may_hang(self, topic: str, log: Log) -> bool:
         """Return whether a failure may have broken the log's oldest open transaction."""
-        suspects = [each for each in self.model.transactions if topic in each.topics]
         start = log.last_stable_offset
-        if topic in self.model.ledgers and start > log.log_start_offset:
-            suspects = [
-                each.transaction
-                for each in self.model.ledgers[topic].writes.values()
-                if each.transaction and (each.offset is None or each.offset >= start)
-            ]
-        return not all(each.is_whole for each in suspects)
+        if topic not in self.model.ledgers or start <= log.log_start_offset:
+            suspects = [each for each in self.model.transactions if topic in each.topics]
+            return not all(each.is_whole for each in suspects)
+        writes = self.model.ledgers[topic].writes.values()
+        broken = [each for each in writes if each.transaction and not each.transaction.is_whole]
+        if any(each.offset is None or each.offset >= start for each in broken):
+            return True
+        # An unclean election can bring back an attempt whose retry got a lower offset.
+        return any(each.serial == _serial_at(log, start) for each in broken)
 
     def _wrong_configs(self) -> Iterator[str]:
         for ledger in self.model.ledgers.values():
