@@ -28,9 +28,7 @@ from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.metadata import LEADER_DURING_DELETE, is_same_topic
 from kavka.replication.partitions.isr import isr_without_elr
-from kavka.replication.partitions.partition import (
-    Partition,
-)
+from kavka.replication.partitions.partition import Partition
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.loggers import get_logger
 
@@ -92,9 +90,8 @@ class ControllerRequests:
         replica = topic, index
         if not isinstance(error, KafkaError):
             log.error("LeaderAndIsr failed partition=%s-%d", topic, index, exc_info=error)
-            self._replicas.stop_partition(
-                topic, index, delete=False
-            )  # the state may be half applied
+            # The state may be half applied.
+            self._replicas.stop_partition(topic, index, delete=False)
             self._replicas.offline.add(replica)
             return ErrorCode.KAFKA_STORAGE_ERROR
         code = error.code

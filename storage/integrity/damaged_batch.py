@@ -12,7 +12,8 @@ The bytes are the better evidence, so the first four rules come first:
 3. **Crossing run:** a run crosses the stated end and continues.
 4. **Last run:** a run ends the file with no known offset missing, and the stated end lies beyond
    the file or inside that run.
-5. **Missing offset:** the file is known to have the next offset, and a run begins with it.
+5. **Missing offset:** the header is usable, the file is known to have the next offset, and a run
+   begins with it.
 
 A damaged batch that contains batches can have the same bytes as a wrong header before real ones,
 so these rules can err in both ways, and each further rule would trade one error for another:
@@ -88,10 +89,11 @@ class DamagedBatch:
         return end
 
     def _later_batches(self) -> Iterator[BatchPosition]:
-        """Yield the valid batches after the header, searching only in the last one of each run.
+        """Yield the valid batches after the header.
 
-        Every v2 header has bytes that look like a v1 message of many megabytes, whose CRC is slow
-        to check.
+        A run is followed by its lengths, and the search byte by byte resumes only in its last
+        batch. That saves time, because every v2 header has bytes that look like a v1 message of
+        many megabytes, whose CRC is slow to check.
         """
         reader = self._reader
         position = self._stated.position
@@ -151,9 +153,9 @@ class DamagedBatch:
     def _end_by_missing_offset(self) -> int:
         """Return the start of a run that begins with the next offset, or else the stated end.
 
-        The first such run counts that its own next offset may follow, even if a crash has torn the
-        file there. It does not if the first valid batch after the stated end contradicts its
-        offsets, or if it stops before that end and a gap can explain the missing offset.
+        Of several such runs, the first one counts whose next offset may follow it, even if a crash
+        has torn the file there. The stated end stands if the first valid batch after it contradicts
+        the run's offsets, or if the run stops before it and a gap can explain the missing offset.
         """
         stated = self._stated
         run = None

@@ -64,7 +64,7 @@ class FileBuffer:
         return self._chunk[at : at + size]
 
     def are_zeros(self, position: int, size: int) -> bool:
-        """Return whether a range has only zeros. One that begins before the file has not."""
+        """Return whether a range has only zeros, and does not begin before the file."""
         return position >= 0 and not any(self.read(position, size))
 
     def data_end(self, position: int, *, may_trust_holes: bool) -> int:

@@ -403,9 +403,8 @@ async def delete_all_topics(brokers: Sequence["Broker"]) -> None:
 
 async def delete_group_configs(brokers: Sequence["Broker"]) -> None:
     """Remove the configs of all groups."""
-    for group in {
-        name for broker in brokers for name in broker.config_describer.configured_groups()
-    }:
+    groups = {name for broker in brokers for name in broker.config_describer.configured_groups()}
+    for group in groups:
         await configure_group(brokers, group, {})
 
 
