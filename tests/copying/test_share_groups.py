@@ -171,6 +171,21 @@ def test_backup_keeps_a_start_offset_that_has_become_unreadable(
     assert progress(new, topic).start == 7
 
 
+@pytest.mark.parametrize("silent", [{7}, {7, 3}], ids=["one partition", "all partitions"])
+def test_backup_keeps_a_start_offset_that_the_source_no_longer_reports(
+    old, new, topic, tmp_path, monkeypatch, silent
+):
+    create(old, topic, partitions=2)
+    for partition, start in enumerate((7, 3)):
+        send(producer(old), topic, range(20), partition=partition)
+        set_start(old, topic, start, partition)
+    copy_group(old, tmp_path, topic)
+    with changed_progress(monkeypatch, old, lambda o: ShareOffset() if o.start in silent else o):
+        copy_group(old, tmp_path, topic)
+    copy_group(tmp_path, new, topic, "--exact")
+    assert progress(new, topic).start == 7
+
+
 # -- Apache Kafka as the source -------------------------------------------------------------
 
 

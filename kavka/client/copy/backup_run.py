@@ -307,8 +307,21 @@ class BackupRun(Copier):
             if any(tp.topic in topics for tp in group.unreadable):
                 continue  # the group fails, and keeps its stored offsets
             present = {self._renamed(tp.topic) for tp in group.offsets if tp.topic in topics}
+            unreported = {
+                tp._replace(topic=self._renamed(tp.topic))
+                for tp in group.without_offset
+                if tp.topic in topics
+            }
             for topic in copied.intersection(stored.offsets):
-                if topic in present:
+                # Their share coordinator may be unavailable, which is no deletion.
+                kept = {
+                    index: commit
+                    for index, commit in stored.offsets[topic].items()
+                    if TopicPartition(topic, index) in unreported
+                }
+                if kept and stored.is_share and topic not in stored.deleted:
+                    stored.offsets[topic] = kept  # the other partitions' offsets are written next
+                elif topic in present:
                     stored.forget(topic)  # the current offsets are written next
                 else:
                     stored.deleted.setdefault(topic, number)
