@@ -151,9 +151,9 @@ def _verify_transaction(
         )
 
     if not add and not sync:
-        codes = broker.transaction_verifier.verify_now(body.transactional_id, identity, (target,))
-        if codes is not None:
-            verified(codes[target])
+        code = broker.transaction_verifier.verify_now(body.transactional_id, identity, partition)
+        if code is not None:
+            verified(code)
             return
 
     async def query_coordinator() -> None:

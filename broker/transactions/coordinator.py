@@ -277,6 +277,11 @@ class TransactionCoordinator:
             return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         return ErrorCode.COORDINATOR_NOT_AVAILABLE if owned.failed else ErrorCode.NONE
 
+    def epoch_for(self, transactional_id: str) -> int | None:
+        """Return this broker's coordinator epoch for the id, or None if it does not own the id."""
+        owned = self._owned.get(self.partition_of(transactional_id))
+        return None if owned is None else owned.leader_epoch
+
     def owns(self, owned: TransactionPartition) -> bool:
         """Return whether this broker has led the partition continuously since loading ``owned``."""
         return self._owned.get(owned.index) is owned

@@ -109,6 +109,7 @@ class TransactionVerifier:
         self._on_demand = coordinator
         self._metadata = metadata
         self._send_to_broker = send_to_broker
+        self._verifies_remotely = send_to_broker is not None and not has_fixed_protocol
 
     @property
     def can_add(self) -> bool:
@@ -148,21 +149,19 @@ class TransactionVerifier:
         return cls(coordinator, metadata, send_to_broker, has_fixed_protocol=is_fixed)
 
     def verify_now(
-        self,
-        transactional_id: str,
-        identity: "ProducerIdentity",
-        partitions: Collection[TopicPartition],
-    ) -> VerificationResults | None:
-        """Verify the partitions at once if this broker is the transaction coordinator.
+        self, transactional_id: str, identity: "ProducerIdentity", partition: "Partition"
+    ) -> ErrorCode | None:
+        """Verify a partition at once if this broker is the transaction coordinator.
 
         Return None if the coordinator is another broker, which must be queried.
         """
-        codes = self._coordinator.verify(transactional_id, identity, partitions)
-        if ErrorCode.NOT_COORDINATOR not in codes.values():
-            return codes
-        if self._send_to_broker is None or self._has_fixed_protocol:
-            return dict.fromkeys(partitions, ErrorCode.NONE)
-        return None
+        name = partition.topic_partition
+        code = self._coordinator.verify(transactional_id, identity, (name,))[name]
+        if code is ErrorCode.NOT_COORDINATOR:
+            return None if self._verifies_remotely else ErrorCode.NONE
+        if self._is_coordinator_replaced(transactional_id, identity, partition):
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        return code
 
     async def verify(
         self,
@@ -197,12 +196,34 @@ class TransactionVerifier:
                     found[name] = code
                     continue
                 marker = partition.log.producers.last_marker_offset(identity.producer_id)
-                if verified_at.get(name) != marker:
+                if verified_at.get(name) == marker:
+                    continue
+                if not add and self._is_coordinator_replaced(transactional_id, identity, partition):
+                    found[name] = ErrorCode.COORDINATOR_NOT_AVAILABLE
+                else:
                     unknown[name] = marker
             if not unknown:
                 return found
             found |= await self._query_with_retries(transactional_id, identity, unknown, add, sync)
             verified_at |= unknown
+
+    def _is_coordinator_replaced(
+        self, transactional_id: str, identity: "ProducerIdentity", partition: "Partition"
+    ) -> bool:
+        """Return whether the producer's last marker is from a successor of the known coordinator.
+
+        A replaced coordinator answers from memory, and would confirm a transaction that has ended.
+        Transaction version 2 needs no such check, because its markers bump the producer epoch.
+        """
+        entry = partition.log.producers.get(identity.producer_id)
+        if entry is None:
+            return False
+        epoch = self._coordinator.epoch_for(transactional_id)
+        if epoch is None and self._verifies_remotely:
+            index = self._coordinator.partition_of(transactional_id)
+            state = self._metadata.partition(TRANSACTION_STATE_TOPIC, index)
+            epoch = None if state is None else state.leader_epoch
+        return epoch is not None and epoch < entry.coordinator_epoch
 
     async def _query_with_retries(
         self,
