@@ -19,6 +19,8 @@ Differences from Kafka's ``Cleaner``:
   key. An empty batch does not advance librdkafka's position, which would never reach the end.
 * A batch gets its delete horizon only when the offset map covers the whole batch. Until then, the
   values that its tombstones delete may still be in the log.
+* An abort removes records only once its marker is in the range being cleaned. An unclean election
+  can take a later marker, and after a crash only the records show which transaction that reopens.
 * Markers are never looked up in the offset map.
 * A dirty range that fits into the map is clean up to the next segment, even if its last offsets are
   missing.
@@ -395,7 +397,11 @@ class Rewriter:
                 else:
                     left, self._purged_to = _REMOVED, header.next_offset
         elif transactions.on_data(header):
-            left = _REMOVED
+            if transactions.abort_offset(header) < self._job.first_uncleanable:
+                left = _REMOVED
+            else:  # remove only what would also go if the transaction had committed
+                self._keeps_deletes = True
+                left = self._filter(whole, header, b"")
         elif header.base_offset < self._end:
             marks = self._map.marks(header.base_offset, left.last_offset)
             if marks and marks.count(GOES) == left.records:

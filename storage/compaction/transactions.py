@@ -45,6 +45,10 @@ class CleanedTransactions:
         self._committed.add(producer_id)
         return False
 
+    def abort_offset(self, header: BatchHeader) -> int:
+        """Return the offset of the marker for a batch that :meth:`on_data` has found aborted."""
+        return self._aborted[header.producer_id].last_offset
+
     def on_marker(
         self, header: BatchHeader, marker: EndTxnMarker | None
     ) -> tuple[bool, AbortedTxn | None]:

@@ -112,7 +112,9 @@ class ReferencePass:
                     kept = []
                     self.purged_to = self.least_purged_to = header.next_offset
         elif transactions.on_data(header):
-            kept = []
+            reaches_marker = transactions.abort_offset(header) < job.first_uncleanable
+            kept = [] if reaches_marker else self._kept(records, keeps_tombstones=True)
+            has_deletes = any(each.value is None for each in kept)
         elif header.base_offset < self.end:
             kept = self._kept(records, keeps_deletes)
             has_deletes = any(each.value is None for each in kept)

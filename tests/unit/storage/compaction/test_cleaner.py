@@ -290,14 +290,14 @@ def test_nothing_from_an_open_transaction_on_is_cleaned(make: Make) -> None:
 def test_an_abort_marker_in_a_later_segment_is_honored(make: Make) -> None:
     cleaning = make()
     log = cleaning.log
+    put(log, pair("a", "1"))
     transaction(log, 7, 0, pair("a", "aborted"))
-    put(log, pair("b", "1"))
     log.roll()
     transaction(log, 8, 0, pair("c", "open"))
     end_transaction(log, 7, commit=False)  # in the active segment's index, in memory
     assert log.last_stable_offset == 2
     assert cleaning.clean()
-    assert contents(log) == {1: pair("b", "1"), 2: pair("c", "open")}
+    assert contents(log) == {0: pair("a", "1"), 1: pair("a", "aborted"), 2: pair("c", "open")}
 
 
 # -- producers --------------------------------------------------------------------------------

@@ -51,7 +51,7 @@ class History:
         self.cleaning = cleaning
         self.log = cleaning.log
         self.written: dict[int, tuple[bytes, bytes | None]] = {}
-        self.aborted: set[int] = set()
+        self.aborted: dict[int, int] = {}  # the offset of each aborted record's marker
         self.open: dict[int, list[int]] = {}  # offsets of each producer's open transaction
 
     def write(self, pairs: Pairs, **fields: Any) -> list[int]:
@@ -77,10 +77,10 @@ class History:
                     )
                 )
             case ("end", producer_id, commit):
-                end_transaction(self.log, producer_id, commit=commit)
+                marker = end_transaction(self.log, producer_id, commit=commit).first_offset
                 offsets = self.open.pop(producer_id, [])
                 if not commit:
-                    self.aborted.update(offsets)
+                    self.aborted.update(dict.fromkeys(offsets, marker))
             case ("roll",):
                 self.log.roll()
             case ("expire",):
@@ -89,13 +89,20 @@ class History:
                 self.clean()
 
     def survivors(self, clean_to: int) -> dict[int, tuple[bytes, bytes | None]]:
-        """Return the expected records: below ``clean_to``, each key's latest non-aborted one."""
+        """Return the expected records: below ``clean_to``, each key's latest non-aborted one.
+
+        Later aborted ones stay until ``clean_to`` has passed their marker.
+        """
         latest = {
             self.written[offset][0]: offset
             for offset in sorted(self.written)
             if offset < clean_to and offset not in self.aborted
         }
         kept = set(latest.values())
+        for offset, marker in self.aborted.items():
+            is_superseded = offset < latest.get(self.written[offset][0], -1)
+            if marker >= clean_to and not is_superseded:
+                kept.add(offset)
         return {
             offset: pair
             for offset, pair in self.written.items()

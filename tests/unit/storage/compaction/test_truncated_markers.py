@@ -8,7 +8,7 @@ from kavka.storage.log.index import CorruptIndex
 from kavka.storage.log.truncation import prepare_truncation, truncate_diverged
 from kavka.storage.log.txn_index import TransactionIndex
 from tests.support.logs import PartitionDir
-from tests.unit.storage.cleaner_support import Cleaning, end_transaction, put
+from tests.unit.storage.cleaner_support import Cleaning, contents, end_transaction, put
 
 PRODUCER = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 0, "transactional": True}
 
@@ -56,6 +56,51 @@ def test_an_abort_marker_matters_although_its_records_and_snapshots_are_gone(
 
     truncate_diverged(log, marker if removes_marker else after_marker)
     assert log.is_overcompacted == removes_marker
+
+
+@pytest.mark.parametrize("has_snapshots", [True, False])
+@pytest.mark.parametrize("value", [b"aborted", None])
+def test_an_abort_marker_matters_after_a_crash_has_rebuilt_its_index(
+    tmp_path, value, has_snapshots
+):
+    directory = PartitionDir(
+        str(tmp_path / "orders-0"), cleanup_policy=("compact",), delete_retention_ms=0
+    )
+    cleaning = Cleaning(directory)
+    log = cleaning.log
+    put(log, (b"key", b"old"))
+    put(log, (b"key", value), **PRODUCER)
+    put(log, (b"other", b"1"))
+    log.roll()
+    marker = log.log_end_offset
+    end_transaction(log, PRODUCER["producer_id"], commit=False)
+    for _ in range(2):  # the second pass removes expired tombstones
+        cleaning.logs.checkpoint = None
+        assert cleaning.clean()
+    log.flush()
+    if not has_snapshots:
+        for offset in log.producers.snapshots.offsets():
+            log.producers.snapshots.delete(offset)
+
+    log = directory.open(clean=False, recovery_point=marker)
+    truncate_diverged(log, marker)
+    assert log.is_overcompacted
+
+
+def test_aborted_records_go_when_superseded_or_when_compaction_reaches_their_marker(tmp_path):
+    cleaning = Cleaning(PartitionDir(str(tmp_path / "orders-0"), cleanup_policy=("compact",)))
+    log = cleaning.log
+    put(log, (b"key", b"old"))
+    put(log, (b"key", b"aborted"), (b"other", b"aborted"), **PRODUCER)
+    put(log, (b"other", b"new"))
+    log.roll()
+    end_transaction(log, PRODUCER["producer_id"], commit=False)
+    assert cleaning.clean()
+    assert contents(log) == {0: (b"key", b"old"), 1: (b"key", b"aborted"), 3: (b"other", b"new")}
+
+    log.roll()
+    assert cleaning.clean()
+    assert contents(log) == {0: (b"key", b"old"), 3: (b"other", b"new")}
 
 
 @pytest.mark.parametrize("is_index_corrupt", [False, True])
