@@ -41,6 +41,7 @@ def run_cases(setup, procedure, options):
         if own_case is not None:
             return
         loop = asyncio.get_running_loop()
+        task = asyncio.current_task()
         faults = dict.fromkeys(each.replace("actor", actor) for each in FAULTS)
         has_rivals = SETUPS[setup].has_rivals_at_requests or not text.startswith("applied")
         for interruption in [*faults, *RIVALS] if has_rivals else faults:
@@ -52,6 +53,8 @@ def run_cases(setup, procedure, options):
                 outcomes["failed" if status else "passed"] += 1
                 continue
             asyncio._set_running_loop(loop)  # asyncio forgets it in a fork
+            if task is not None and asyncio.current_task() is None:  # since Python 3.14, that too
+                asyncio._enter_task(loop, task)
             own_case = f"{'/'.join(case)} ({actor} {text})"
             run.interrupt(interruption)
             return
