@@ -21,7 +21,9 @@ def scrape_when(browser: Browser, is_right: Callable[[Series], bool]) -> Series:
     """Scrape until the condition holds, because samples are cached for ten seconds."""
     deadline = time.monotonic() + 3 * FRESH_SECONDS * TIMEOUT_FACTOR
     while not is_right(found := scrape(browser)):
-        assert time.monotonic() < deadline, "the metrics did not reach the expected values"
+        assert time.monotonic() < deadline, (
+            f"the metrics did not reach the expected values: {found}"
+        )
         time.sleep(0.5)
     return found
 
