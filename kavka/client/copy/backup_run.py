@@ -11,7 +11,7 @@ from kavka.client.copy import configs
 from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.batches import cleaned_offset
 from kavka.client.copy.copier import Copier, Options
-from kavka.client.copy.manifest import Span, Topic
+from kavka.client.copy.manifest import Group, Span, Topic
 from kavka.client.copy.model import (
     READ_BYTES,
     CopyError,
@@ -299,29 +299,28 @@ class BackupRun(Copier):
     def _record_deleted_offsets(
         self, groups: Mapping[str, GroupState | Exception], topics: set[str]
     ) -> None:
-        copied, number = set(map(self._renamed, topics)), self._store.manifest.next_snapshot
         for name, stored in self._backup.snapshot.groups.items():
             group = groups.get(name, GroupState(False, {}))
             if not self._options.groups(name) or not isinstance(group, GroupState):
                 continue
             if any(tp.topic in topics for tp in group.unreadable):
                 continue  # the group fails, and keeps its stored offsets
-            present = {self._renamed(tp.topic) for tp in group.offsets if tp.topic in topics}
-            unreported = {
-                tp._replace(topic=self._renamed(tp.topic))
-                for tp in group.without_offset
-                if tp.topic in topics
-            }
-            for topic in copied.intersection(stored.offsets):
-                # Their share coordinator may be unavailable, which is no deletion.
-                kept = {
-                    index: commit
-                    for index, commit in stored.offsets[topic].items()
-                    if TopicPartition(topic, index) in unreported
-                }
-                if kept and stored.is_share and topic not in stored.deleted:
-                    stored.offsets[topic] = kept  # the other partitions' offsets are written next
-                elif topic in present:
-                    stored.forget(topic)  # the current offsets are written next
-                else:
-                    stored.deleted.setdefault(topic, number)
+            for topic in topics:
+                if self._renamed(topic) in stored.offsets:
+                    self._drop_outdated_offsets(stored, group, topic)
+
+    def _drop_outdated_offsets(self, stored: Group, group: GroupState, topic: str) -> None:
+        """Make room for a group's current offsets in a topic, or note that it has none."""
+        name = self._renamed(topic)
+        # Their share coordinator may be unavailable, which is no deletion.
+        unreported = {
+            index: commit
+            for index, commit in stored.offsets[name].items()
+            if TopicPartition(topic, index) in group.without_offset
+        }
+        if unreported and stored.is_share and name not in stored.deleted:
+            stored.offsets[name] = unreported
+        elif any(tp.topic == topic for tp in group.offsets):
+            stored.forget(name)
+        else:
+            stored.deleted.setdefault(name, self._store.manifest.next_snapshot)
