@@ -40,6 +40,21 @@ def batches_in(file: Inode) -> list[BatchPosition]:
     return found
 
 
+def last_gap_end(node: Node, tp: TopicPartition) -> int:
+    """Return the offset from which a replica's batches show no trace of compaction."""
+    gap_end = expected = 0
+    for file in segment_files(node, tp):
+        for batch in batches_in(file):
+            header = batch.header
+            is_thinned = header.records_count <= header.last_offset_delta and not header.is_control
+            if is_thinned:
+                gap_end = batch.last_offset + 1
+            elif batch.base_offset > expected:
+                gap_end = batch.base_offset
+            expected = batch.last_offset + 1
+    return gap_end
+
+
 def overwrite(file: Inode, position: int, data: bytes) -> None:
     """Change bytes on the disk and in the page cache."""
     end = position + len(data)

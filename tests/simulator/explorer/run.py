@@ -12,7 +12,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.storage.log.segment import Segment
 from tests.simulator.blackouts.client import GROUP_RESOURCE
 from tests.simulator.cleaning import cleaning_in_steps
-from tests.simulator.damage import batches_in, overwrite
+from tests.simulator.damage import batches_in, last_gap_end, overwrite
 from tests.simulator.explorer.aims import Aims
 from tests.simulator.explorer.consumers import Consumer, Worker, share_group_of
 from tests.simulator.explorer.faults import Faults
@@ -171,16 +171,27 @@ class Run:
                 if name.startswith(stem):
                     node.fs.unlink(f"{directory}/{name}")
 
-        return self._damage(topic, node, rng, remove)
+        def is_after_all_gaps(segment: Segment) -> bool:
+            # The bounds of a copy do not show how far its source had compacted.
+            return segment.base_offset >= last_gap_end(node, TopicPartition(topic, 0))
 
-    def _damage(self, topic: str, node: Node, rng: Random, harm: Callable[[Segment], None]) -> bool:
+        return self._damage(topic, node, rng, remove, is_detectable=is_after_all_gaps)
+
+    def _damage(
+        self,
+        topic: str,
+        node: Node,
+        rng: Random,
+        harm: Callable[[Segment], None],
+        is_detectable: Callable[[Segment], bool] = lambda _: True,
+    ) -> bool:
         """Damage an inner segment that another replica has, and wait for the repair."""
         replicas = self.site.replicas(topic)
         has_small_segments = "small-segments" in self.model.ledgers[topic].topic.features
         if len(replicas) < 2 or node.broker_id not in replicas or not has_small_segments:
             return False
         self.inspect()
-        segments = self._inner_segments(topic, node)
+        segments = [*filter(is_detectable, self._inner_segments(topic, node))]
         if not segments or self.faults.has_failed_sync(node):
             return False
         self.faults.halt(node)
