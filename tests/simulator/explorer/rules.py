@@ -29,6 +29,7 @@ def identify(ledger: Ledger, records: list[Record], now: float) -> dict[Write, i
             raise BrokenPromise(f"foreign record: {ledger.name} has {record}")
         if write in offsets and not write.may_be_duplicated(now):
             raise BrokenPromise(f"duplicate: {ledger.name} has {write} at {record.offset} again")
+        offsets.pop(write, None)  # keeps the writes in the order of their latest copies
         offsets[write] = record.offset
     return offsets
 
