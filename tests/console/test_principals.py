@@ -4,7 +4,7 @@ import json
 from contextlib import closing
 
 import pytest
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, KafkaException, Producer
 
 from kavka.client.admin.acl_presets import wildcard_hint
 from kavka.client.admin.acls import Acl
@@ -37,7 +37,10 @@ def test_real_clients_work_with_the_presets_and_nothing_more(closed_broker, admi
     errors = []
     idempotent = Producer({**client, "enable.idempotence": True})
     for topic in ("shop.orders", "salaries"):
-        idempotent.produce(topic, b"plain", on_delivery=lambda error, _: errors.append(error))
+        try:
+            idempotent.produce(topic, b"plain", on_delivery=lambda error, _: errors.append(error))
+        except KafkaException as refused:  # the topic's metadata arrived within the call
+            errors.append(refused.args[0])
         assert idempotent.flush(30) == 0
     assert [each and each.name() for each in errors] == [None, "TOPIC_AUTHORIZATION_FAILED"]
 
