@@ -27,6 +27,7 @@ so these rules can err in both ways, and each further rule would trade one error
 """
 
 from collections.abc import Iterator
+from itertools import tee
 from typing import Final, NamedTuple
 
 from kavka.protocol.records.batch import HEADER_SIZE, MAGIC_OFFSET
@@ -82,10 +83,11 @@ class DamagedBatch:
     def end(self) -> int:
         """Return the position at which the batch ends."""
         stated = self._stated
-        end = self._end_by_bytes()
+        later, later_again = tee(self._later_batches())  # the search is the slow part
+        end = self._end_by_bytes(later)
         is_next_offset_known = stated.last_offset + 1 < self._reader.reached_offset
         if end == stated.end and is_next_offset_known and self._has_usable_header:
-            return self._end_by_missing_offset()
+            return self._end_by_missing_offset(later_again)
         return end
 
     def _later_batches(self) -> Iterator[BatchPosition]:
@@ -105,12 +107,12 @@ class DamagedBatch:
 
     # -- rules 1 to 4 -----------------------------------------------------------------------
 
-    def _end_by_bytes(self) -> int:
+    def _end_by_bytes(self, later: Iterator[BatchPosition]) -> int:
         """Return the end that the file's bytes show, or else the stated one."""
         stated = self._stated
         stored_crc, summed_to, crc = self._reader.checksum_fields(stated)
         run = None  # the latest
-        for batch in self._later_batches():
+        for batch in later:
             if batch.position >= stated.end:
                 return run.start if run and self._is_crossing_run(run, batch) else stated.end
             crc = self._reader.extend_crc(stated, crc, summed_to, batch.position)
@@ -150,7 +152,7 @@ class DamagedBatch:
 
     # -- rule 5 -----------------------------------------------------------------------------
 
-    def _end_by_missing_offset(self) -> int:
+    def _end_by_missing_offset(self, later: Iterator[BatchPosition]) -> int:
         """Return the start of a run that begins with the next offset, or else the stated end.
 
         Of several such runs, the first one counts whose next offset may follow it, even if a crash
@@ -159,7 +161,7 @@ class DamagedBatch:
         """
         stated = self._stated
         run = None
-        for batch in self._later_batches():
+        for batch in later:
             is_inside_run = run is not None and batch.position < run.last.end
             if batch.position > stated.end and is_inside_run:
                 continue
