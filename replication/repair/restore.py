@@ -369,11 +369,10 @@ class Restore:
         log, peer = self._log, self._peers[0]
         while (offset := max(offset, log.log_start_offset)) < end:
             batches = await (self._read_patiently if copy.size else self._read)(peer, offset, end)
-            leader_lost_head = offset > log.log_end_offset and not copy.size
-            if batches and leader_lost_head:
-                truncate_fully(copy, min(offset, batches[0][0].base_offset))
             data = memoryview(b"".join(data for _, data in batches))
-            self._skip_to_batches(copy, data)  # first, because it resets the epochs and bounds
+            # These two come first, because they reset the epochs and bounds.
+            self._skip_lost_head(copy, batches, offset)
+            self._skip_to_batches(copy, data)
             copy.leader_epochs.expect(peer.epochs, copy.log_end_offset)
             if not batches:
                 return
@@ -427,6 +426,13 @@ class Restore:
                 raise NoIntactCopy("; ".join(reasons))
             self._append(copy, memoryview(b"".join(data for _, data in batches)))
             offset = after
+
+    def _skip_lost_head(self, copy: Log, batches: Batches, offset: int) -> None:
+        """Start an empty copy at ``batches``, if its source begins after the local log's end."""
+        leader_lost_head = offset > self._log.log_end_offset and not copy.size
+        if batches and leader_lost_head:
+            first, _ = batches[0]
+            truncate_fully(copy, min(offset, first.base_offset))
 
     def _skip_to_batches(self, copy: Log, data: memoryview) -> None:
         """Skip the deleted records before ``data``, whose first batch may hold the log's start."""
