@@ -118,16 +118,11 @@ def measure(
     consumers = _by_consumer(last, known)
     paces = [_pace(samples, tps, stable, skipped) for tps in consumers if moved.intersection(tps)]
     overdue = [tp for tp in known if _is_overdue(first, last, tp, recent, stable, skipped[tp])]
-    # A consumer can work through its backlog one partition at a time.
-    busy = {last.positions[tp].member for tp in moved.intersection(overdue)}
-    unserved = [tp for tp in overdue if last.positions[tp].member not in busy]
+    unserved = _unserved(last, overdue, moved)
     in_doubt = {tp for tp, gap in gaps.items() if gap.may_continue}
     waiting = [tp for tp in unserved if tp not in in_doubt]
     stalled = [tp for tp in waiting if _had_time_to_commit(samples, tp)]
-    is_idle = not last.lag.group.members and not moved
-    # Without the times of commits, only the protocol type shows that there were members.
-    has_lost_members = bool(last.lag.group.protocol_type) and not last.committed_at
-    is_unattended = is_idle and (bool(stalled) or has_lost_members)
+    is_unattended = _is_unattended(last, has_moved=bool(moved), has_stalled=bool(stalled))
     return Progress(
         _produce_rate(samples, known),
         paces,
@@ -137,6 +132,25 @@ def measure(
         waiting=waiting,
         doubtful=[tp for tp in unserved if tp in in_doubt and _had_time_to_commit(samples, tp)],
     )
+
+
+def _unserved(
+    last: Sample, overdue: list[TopicPartition], moved: set[TopicPartition]
+) -> list[TopicPartition]:
+    """Return the overdue partitions whose consumer is not busy with one that is overdue.
+
+    A consumer can work through its backlog one partition at a time.
+    """
+    busy = {last.positions[tp].member for tp in moved.intersection(overdue)}
+    return [tp for tp in overdue if last.positions[tp].member not in busy]
+
+
+def _is_unattended(last: Sample, *, has_moved: bool, has_stalled: bool) -> bool:
+    """Return whether a group lacks the consumers that it needs or once had."""
+    is_idle = not last.lag.group.members and not has_moved
+    # Without the times of commits, only the protocol type shows that there were members.
+    has_lost_members = bool(last.lag.group.protocol_type) and not last.committed_at
+    return is_idle and (has_stalled or has_lost_members)
 
 
 def _positions(lag: GroupLag) -> Iterator[tuple[TopicPartition, Position]]:
