@@ -336,6 +336,8 @@ class Assembly:
         )
         if peers is None:
             replicas = new_replicas()
+            for directory in logs.directories:
+                directory.keeps_last_use = False  # a standalone broker misses nothing
         else:
             from kavka.broker.cluster.replication import create_replica_manager
 

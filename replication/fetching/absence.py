@@ -109,12 +109,14 @@ class Absences:
         behind = self._behind_since
         for directory, stored in self._stored.items():
             listed = {tp: at for tp, at in behind.items() if directory.find(tp) is not None}
-            if listed == stored or directory.offline is not None:
+            if directory.offline is not None:
                 continue
-            write = partial(write_offsets, self._fs, _path(directory), listed)
             with suppress(OSError):  # the logs report a failed disk, and the next check retries
-                await self._logs.directories.disk_of(directory.path).ordered.run(write)
-                self._stored[directory] = listed
+                if listed != stored:
+                    write = partial(write_offsets, self._fs, _path(directory), listed)
+                    await self._logs.directories.disk_of(directory.path).ordered.run(write)
+                    self._stored[directory] = listed
+                directory.keeps_last_use = False
 
     def _read(self, directory: LogDirectory) -> Times:
         try:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from kavka.broker.cluster.recovery.rebuild import recover_broker
 from kavka.broker.cluster.recovery.rejoin import rejoin_broker
+from kavka.broker.cluster.recovery.survey import survey_disks
 from kavka.broker.world import World as Machine
 from kavka.config.broker import BrokerConfig
 from kavka.replication import znodes
@@ -144,6 +145,11 @@ def run_recover(node: Node, brokers: Collection[int], kill_after: float | None =
 def run_rejoin(node: Node) -> list[str]:
     """Run ``kavka cluster rejoin`` on a stopped broker's machine, and return its output."""
     return _run_command(node, rejoin_broker, None)
+
+
+def run_survey(node: Node) -> None:
+    """Run the first step of ``kavka cluster recover``, which loads and closes the logs."""
+    _run_command(node, lambda config, machine, *_, say: survey_disks(config, machine), None)
 
 
 def _run_command(node: Node, command: Callable[..., Any], kill_after: float | None) -> list[str]:

@@ -1,10 +1,13 @@
 """Every copy between brokers has the same rules, and none is made without evidence."""
 
+import asyncio
+
 import pytest
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record
+from kavka.replication.fetching.absence import Absences
 from kavka.replication.fetching.deletions import encode_bounds
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.repair.peer_reader import NoIntactCopy
@@ -33,6 +36,7 @@ from tests.simulator.compacted_steps import (
     upgrade,
     was_replaced,
 )
+from tests.simulator.restores import run_survey
 from tests.simulator.steps import kill, pass_time, start
 from tests.support.scale import others_long
 
@@ -111,6 +115,61 @@ def test_a_restart_does_not_end_a_long_absence(no_bounds, how, monkeypatch):
         cluster.wait(lambda: not node.is_up)
     start(cluster, 3)
     assert_converges(cluster, 1, 2, 3)
+
+
+def stop(cluster, number):
+    node = cluster.nodes[number]
+    node.process.loop.start(node.process.stop())
+    cluster.wait(lambda: not node.is_up)
+
+
+def survey(cluster, number):
+    run_survey(cluster.nodes[number])
+
+
+def start_in_part(cluster, number, end):
+    """Load a broker's logs, and end it before it has stored an absence or fetched a record."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Absences, "_store", lambda _: asyncio.Event().wait())
+        cluster.network.cut(1, number)
+        cluster.nodes[number].start()
+        pass_time(cluster, 2)  # the high watermarks are checkpointed
+        end(cluster, number)
+    cluster.network.heal_all()
+
+
+def stopped_start(cluster, number):
+    start_in_part(cluster, number, stop)
+
+
+def killed_start(cluster, number):
+    start_in_part(cluster, number, kill)
+
+
+@pytest.mark.parametrize(
+    ("end", "use"), [(stop, survey), (kill, survey), (stop, stopped_start), (kill, killed_start)]
+)
+def test_loading_the_logs_does_not_end_a_long_absence(no_bounds, end, use):
+    cluster = compacted(retention_ms=12_000)
+    end(cluster, 3)
+    delete_key(cluster)
+    pass_time(cluster, 12)
+    churn(cluster, 4)
+    assert b"gone" not in stored(cluster, 1)
+    use(cluster, 3)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 2, 3)
+
+
+def test_a_long_run_between_two_restarts_is_no_absence(no_bounds):
+    cluster = compacted(retention_ms=20_000)
+    restart(cluster, 3)
+    pass_time(cluster, 30)
+    stop(cluster, 3)
+    delete_key(cluster)
+    start(cluster, 3)
+    assert_converges(cluster, 1, 2, 3)
+    assert not was_replaced(cluster, 3)
 
 
 def test_a_follower_that_was_fenced_is_absent_although_it_stays_connected(no_bounds, monkeypatch):
