@@ -184,6 +184,7 @@ class BrokerClient(asyncio.BufferedProtocol):
         self._calls: deque[_Call] = deque()
         self._correlation_id = 0
         self._timer: asyncio.TimerHandle | None = None
+        self._timer_at = math.inf  # while no timer is set
         self._extended_until = 0.0  # the deadline that transfers have earned
         self._unsent: deque[memoryview] = deque()
         self._is_writing_paused = False
@@ -446,8 +447,8 @@ class BrokerClient(asyncio.BufferedProtocol):
         if not self._calls:
             self._extended_until = 0.0
         self._calls.append(call)
-        if self._timer is None:
-            self._timer = self._loop.call_at(call.deadline, self._on_timer)
+        if call.deadline < self._timer_at:  # the timer may be left from an answered request
+            self._set_timer(call.deadline)
         is_upload = call.is_transfer and len(frame) > _BUFFER
         if is_upload or self._unsent or self._is_writing_paused:
             self._unsent.append(memoryview(frame))
@@ -526,14 +527,19 @@ class BrokerClient(asyncio.BufferedProtocol):
             self._view = memoryview(buffer)
         self._start, self._end = 0, have
 
+    def _set_timer(self, deadline: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer, self._timer_at = self._loop.call_at(deadline, self._on_timer), deadline
+
     def _on_timer(self) -> None:
-        self._timer = None
+        self._timer, self._timer_at = None, math.inf
         if not self._calls:
             return
         call = self._calls[0]
         deadline = max(call.deadline, self._extended_until)
         if deadline > self._loop.time():
-            self._timer = self._loop.call_at(deadline, self._on_timer)
+            self._set_timer(deadline)
             return
         reason = f"request with API key {call.key} timed out"
         if received := self._end - self._start:

@@ -147,6 +147,29 @@ def test_a_request_timeout_closes_the_connection() -> None:
     play(lambda peer, number: b"", scenario)
 
 
+def test_an_answered_request_does_not_prolong_the_timeout_of_the_next() -> None:
+    async def scenario(client: BrokerClient, peer: Peer) -> None:
+        await beat(client)
+        with pytest.raises(BrokerUnavailable, match="timed out"):
+            async with asyncio.timeout(20):
+                await client.send(HeartbeatRequest(), HeartbeatResponse, VERSION, timeout=0.01)
+
+    play(lambda peer, number: b"" if number else ok(peer, number), scenario, timeout=3600)
+
+
+def test_a_short_timeout_does_not_end_the_request_before_it() -> None:
+    async def scenario(client: BrokerClient, peer: Peer) -> None:
+        first = client.send(HeartbeatRequest(), HeartbeatResponse, VERSION)
+        second = client.send(HeartbeatRequest(), HeartbeatResponse, VERSION, timeout=0.01)
+        await asyncio.sleep(0.05)
+        while len(peer.seen) < 2:
+            await asyncio.sleep(0.01)
+        peer.writers[0].write(ok(peer, 0) + ok(peer, 1))
+        assert [each.throttle_time_ms for each in await asyncio.gather(first, second)] == [0, 1]
+
+    play(lambda peer, number: b"", scenario, timeout=3600)
+
+
 def test_a_wrong_correlation_id_closes_the_connection() -> None:
     async def scenario(client: BrokerClient, peer: Peer) -> None:
         with pytest.raises(MalformedFrame, match="correlation id 1, expected 0"):
