@@ -83,10 +83,11 @@ class ClientRequest:
     @property
     def is_supported(self) -> bool:
         """Whether the API and the version are known, so that there is a ``body``."""
-        return (
-            self.key in keys.APIS
-            and 0 <= self.version <= keys.message_classes(self.key)[0].MAX_VERSION
-        )
+        try:
+            request_class = keys.message_classes(self.key)[0]
+        except KeyError:  # also for Kafka's APIs that Kavka knows only by name
+            return False
+        return self.key in keys.APIS and 0 <= self.version <= request_class.MAX_VERSION
 
     @cached_property
     def targets(self) -> list[Target]:
