@@ -1,7 +1,9 @@
 """Transaction tracking for the log cleaner. Kafka's ``CleanedTransactionMetadata``.
 
-The records of aborted transactions are removed. A marker is removed ``delete.retention.ms`` after
-the first pass that finds no records of its transaction, so that lagging consumers still read it.
+An aborted transaction's records are removed by the pass that reaches its marker. A marker is
+removed ``delete.retention.ms`` after the first pass that finds no records of its transaction, so
+that lagging consumers still read it.
+
 This is a pure state machine that is fed batches and markers in log order.
 """
 
