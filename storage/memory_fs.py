@@ -126,6 +126,9 @@ class MemoryFileSystem(FileSystem):
     def fdatasync(self, file: File) -> None:
         """Do nothing; there is no device to sync to."""
 
+    def confirm_synced(self, file: File) -> None:
+        """Do nothing; no write can have been lost."""
+
     def file_size(self, file: File) -> int:
         return len(_node(file).data)
 
@@ -138,6 +141,12 @@ class MemoryFileSystem(FileSystem):
 
     def is_cached(self, file: File, offset: int) -> bool:
         return True
+
+    def warm_up(self, file: File, size: int, offset: int) -> None:
+        """Do nothing; every file is in memory."""
+
+    def prefetch(self, file: File, size: int, offset: int) -> None:
+        """Do nothing; every file is in memory."""
 
     def try_lock(self, file: File) -> bool:
         assert isinstance(file, MemoryFile)

@@ -85,3 +85,18 @@ def test_capacity_is_enforced_and_freed_space_is_reusable() -> None:
     fs.unlink("/x")
     fs.truncate(file, 0)  # an unlinked file no longer counts
     assert fs.disk_space("/").free == MIB
+
+
+def test_operations_on_the_page_cache_need_no_descriptor(
+    fs_and_root: tuple[FileSystem, str],
+) -> None:
+    fs, top = fs_and_root
+    file = fs.write_temporary(f"{top}/x", b"one")
+    fs.fdatasync(file)
+    fs.confirm_synced(file)
+    fs.prefetch(file, 3, 0)
+    fs.warm_up(file, 3, 0)
+    fs.pin(file)
+    assert fs.is_cached(file, 0)
+    assert fs.written_end(file, 0, 3) == 3
+    file.close()
