@@ -153,8 +153,9 @@ NEED_LINUX = (
     # These connect from 127.0.0.2.
     "test_source_rules_are_enforced_and_the_matching_rule_is_reported",
     "test_rejected_and_misdirected_connections_are_counted",
-    # This connects to 127.9.9.9.
+    # These connect to 127.9.9.9.
     "test_copied_files_work_after_a_renewal_and_a_new_password",
+    "test_the_public_files_trust_only_the_served_cas_and_those_of_certs",
     # This expects the metrics of disk traffic and of the event loop's load.
     "test_all_metrics_are_exposed_after_produce_and_consume",
 )
