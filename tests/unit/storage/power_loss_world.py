@@ -54,7 +54,7 @@ class Queue:
     def stop(self) -> None:
         self.wait()
 
-    def wait(self) -> None:
+    def wait(self, timeout: float | None = None) -> None:
         while self.jobs:
             self.jobs.pop(0)()
 
