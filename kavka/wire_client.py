@@ -541,7 +541,10 @@ class BrokerClient(asyncio.BufferedProtocol):
         if deadline > self._loop.time():
             self._set_timer(deadline)
             return
-        reason = f"request with API key {call.key} timed out"
+        # A renewal has the same timeout as its requests, so either timer can come first.
+        is_renewing = self._renewal is not None
+        subject = "re-authentication" if is_renewing else f"request with API key {call.key}"
+        reason = f"{subject} timed out"
         if received := self._end - self._start:
             reason += f" after {received} bytes of its response"
         self._finish(RequestTimedOut(f"broker {self.address}: {reason}"))

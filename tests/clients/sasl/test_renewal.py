@@ -197,8 +197,6 @@ def test_a_renewal_waits_as_long_as_the_first_request_would(broker):
             await asyncio.sleep(0.6 * LIFETIME)
             # Shortened only now, so that the first login cannot time out on a busy machine.
             client._timeout = 0.2
-            client._timer.cancel()
-            client._timer = None
             broker.process.send_signal(signal.SIGSTOP)
             requests = asyncio.gather(ask(client, timeout=60), ask(client, timeout=0.2))
             await asyncio.sleep(1)
