@@ -21,10 +21,10 @@ from kavka.replication.partitions.isr import Isr, RemoteReplica
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.replicas import isr_writer
 from kavka.replication.stale_disks import stray_logs
+from kavka.replication.stale_disks.disk_history import DiskHistory
 from kavka.replication.store.base import ANY_VERSION, Delete, MultiFailed, NoNode
 from kavka.storage.directories import meta
 from kavka.storage.directories.log_directories import DataLoss, LogDirectories
-from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.log.log import Log
 from tests.simulator.nemesis import Fault
 from tests.simulator.scenario import Plan
@@ -290,7 +290,7 @@ def _same_mount(before: Any) -> Any:
 
 
 def _failure_ignored(before: Any) -> Any:
-    return lambda self, generation, failed: before(self, generation, failed=False)
+    return lambda self, directory: before(self, directory)._replace(failed=False)
 
 
 def _answer_ignored(before: Any) -> Any:
@@ -457,8 +457,8 @@ MUTANTS: Final = (
     ),
     Mutant(
         "a failed disk may have dropped writes",
-        LogDirectory,
-        "reconcile",
+        DiskHistory,
+        "_record_of",
         _failure_ignored,
         traits=("dropping",),
         seed=36,
