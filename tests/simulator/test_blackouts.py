@@ -1,6 +1,7 @@
 """The guarantees hold when all brokers lose power, and cost asynchronous topics no fsync."""
 
 import errno
+import logging
 import random
 
 import pytest
@@ -37,7 +38,9 @@ def test_a_sample_of_the_matrix(name, shape):
 
 @pytest.mark.long
 @pytest.mark.parametrize(("name", "shape"), MATRIX)
-def test_the_whole_matrix(name, shape):
+def test_the_whole_matrix(name, shape, caplog):
+    # A captured log record with an exception would keep its whole simulation in memory.
+    caplog.set_level(logging.CRITICAL, "kavka")
     for case in cases(name, shape):
         run(case)
 
