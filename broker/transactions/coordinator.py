@@ -591,7 +591,7 @@ class TransactionCoordinator:
             stored,
             subject=transactional_id,
             on_overdue=on_overdue,
-            sync=image.needs_sync,
+            sync=transaction.needs_sync(image),
         )
 
     def _stored(

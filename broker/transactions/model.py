@@ -22,6 +22,12 @@ NO_PARTITIONS: Final[frozenset[TopicPartition]] = frozenset()  # shared: each ta
 TRANSACTION_V2: Final = 2
 """The ``transaction.version`` in which every commit or abort bumps the producer epoch (KIP-890)."""
 
+EPOCHS_PER_BLOCK: Final = 256
+"""The number of epochs that one synced record reserves for a producer with transaction version 2.
+
+A coordinator relies on the blocks of its predecessors, so this number must never shrink.
+"""
+
 
 class TransactionState(IntEnum):
     """Transaction states, with the ids that are stored in ``__transaction_state``.
@@ -124,6 +130,13 @@ class TransactionImage(NamedTuple):
             return False  # after its loss, the markers are merely written again
         # An image without partitions begins an epoch, which may be used for any topic.
         return self.is_synced or not self.partitions
+
+    @property
+    def reserved_until(self) -> int | None:
+        """The first epoch after this image's block, or None if its transactions bump no epoch."""
+        if self.client_version < TRANSACTION_V2:
+            return None
+        return (self.producer_epoch // EPOCHS_PER_BLOCK + 1) * EPOCHS_PER_BLOCK
 
     @property
     def identity(self) -> ProducerIdentity:

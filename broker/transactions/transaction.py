@@ -18,6 +18,11 @@ with an older epoch fail with PRODUCER_FENCED. With transaction version 2 (KIP-8
 bumps the epoch too. The markers carry the new epoch, so each partition rejects late batches of the
 old transaction.
 
+Lost epochs: a power loss can take the bumps of version 2, which are not synced for asynchronous
+topics. If such an epoch were issued again, two producers would share it, and one's batches would
+pass for duplicates of the other's. So these epochs are reserved in blocks, like producer ids. The
+first record of a block is synced, and after a load, a new producer starts beyond the block.
+
 Epoch exhaustion: EndTxn at the last usable epoch also allocates a new producer id. The client
 learns that id from the response, but it becomes current only with the COMPLETE record, so ``busy``
 is checked before the identity. If the coordinator aborts at the last usable epoch, the old id stays
@@ -74,7 +79,7 @@ class _Pending(NamedTuple):
 class Transaction:
     """The state of one transactional id and its current transaction."""
 
-    __slots__ = ("_last", "_pending", "_unmarked", "current", "transactional_id")
+    __slots__ = ("_is_loaded", "_last", "_pending", "_unmarked", "current", "transactional_id")
 
     def __init__(self, transactional_id: str, current: TransactionImage) -> None:
         """Create the state machine with ``current`` as its initial state.
@@ -84,6 +89,7 @@ class Transaction:
         """
         self.transactional_id = transactional_id
         self.current = current
+        self._is_loaded = True  # until the next initialization, later epochs may have been lost
         # The previous identity, kept until another producer takes over, because its producer may
         # have missed the epoch bump (KIP-360). As in Kafka 4.4, it is not stored.
         self._last = NO_IDENTITY
@@ -125,6 +131,11 @@ class Transaction:
         transaction marker are included.
         """
         return self._unmarked if self.current.state.is_prepared else self.current.partitions
+
+    def needs_sync(self, image: TransactionImage) -> bool:
+        """Return whether ``image``, the next state, must be on disk before it takes effect."""
+        begins_block = image.reserved_until not in (None, self.current.reserved_until)
+        return image.needs_sync or begins_block
 
     def verify(
         self, identity: ProducerIdentity, partitions: Iterable[TopicPartition]
@@ -183,9 +194,19 @@ class Transaction:
         return (
             not self.busy
             and self.current.state is not TransactionState.ONGOING
-            and self.current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS
+            and self._unused_epoch(claim) > LAST_EPOCH_FOR_PRODUCERS
             and (claim is None or (self._accepts(claim) and not self._has_usable_successor(claim)))
         )
+
+    def _unused_epoch(self, claim: ProducerIdentity | None) -> int:
+        """Return the lowest epoch that no producer can have had.
+
+        An accepted ``claim`` shows that no epoch was lost, because its producer would have had it.
+        """
+        reserved_until = self.current.reserved_until
+        if self._is_loaded and claim is None and reserved_until is not None:
+            return reserved_until
+        return self.current.producer_epoch + 1
 
     def init_producer(
         self,
@@ -212,13 +233,14 @@ class Transaction:
         if current.state is TransactionState.ONGOING:
             return self._fence(callback, now_ms)
         last = NO_IDENTITY if claim is None or current.producer_epoch == NO_EPOCH else claim
+        epoch = self._unused_epoch(claim)
         if claim is not None and self._has_usable_successor(claim):
             identity = current.identity
-        elif current.producer_epoch >= LAST_EPOCH_FOR_PRODUCERS:
+        elif epoch > LAST_EPOCH_FOR_PRODUCERS:
             assert fresh_id is not None, "see needs_producer_id()"
             identity = ProducerIdentity(fresh_id, 0)
         else:
-            identity = ProducerIdentity(current.producer_id, current.producer_epoch + 1)
+            identity = ProducerIdentity(current.producer_id, epoch)
         image = TransactionImage(
             identity.producer_id,
             identity.epoch,
@@ -467,6 +489,8 @@ class Transaction:
         is_bumped = image.producer_epoch > self.current.producer_epoch
         self.current = image
         self._last = pending.last
+        if image.state is TransactionState.EMPTY:
+            self._is_loaded = False
         effects = [] if callback is None else [RespondToProducer(callback, pending.success)]
         if image.state.is_prepared:
             effects += self._write_markers(TRANSACTION_V2 if is_bumped else 0)

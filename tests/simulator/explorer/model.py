@@ -37,7 +37,6 @@ class Transaction:
     finished_at: float = inf  # by then, all its markers were written
     loss: Loss = Loss.NONE  # the worst exposure of its topics
     has_lost_writes: bool = False  # a new leader lacked a batch that may have been part of it
-    identity: tuple[int, int] | None = None  # its own producer id and epoch, in version 2
 
     @property
     def is_exposed(self) -> bool:
@@ -226,7 +225,7 @@ class Model:
         self.ledgers: dict[str, Ledger] = {}
         self.transactions: list[Transaction] = []
         self.producer_ids: set[int] = set()
-        self.producer_epochs: set[tuple[int, int]] = set()  # of initializations, with the id
+        self.producer_epochs: set[tuple[int, int]] = set()  # all that were issued, with the id
         self.may_have_strays = False  # after a fault of a disk, or a loss of records
         self.has_abandoned_request = False  # since the last inspection
         # By topic, when its leader may last have lost the state of producers.

@@ -114,6 +114,10 @@ class _Pipeline(Sender):
 class _TransactionalSession(Client, TransactionalProducer):
     group = PIPELINE_GROUP
 
+    @property
+    def id_and_epoch(self) -> tuple[int, int]:
+        return self.identity["producer_id"], self.identity["producer_epoch"]
+
 
 class _Writer(Process):
     def _draw(self, ledger: Ledger, rng: Random, transaction: Transaction | None) -> Write:
@@ -242,7 +246,7 @@ class Transactor(_Writer):
         session.name = self.transactional_id
         issued = self.model.producer_epochs
         await session.initialize()
-        identity = (session.identity["producer_id"], session.identity["producer_epoch"])
+        identity = session.id_and_epoch
         if identity in self.model.producer_epochs:
             raise BrokenPromise(f"predecessor not fenced: {identity} was issued twice")
         issued.add(identity)  # a loss meanwhile has replaced the model's set
@@ -255,7 +259,7 @@ class Transactor(_Writer):
         if not ledger.is_open:
             return False
         if self._open is None:
-            self._open = self._new_transaction()
+            self._open = Transaction()
             self.transactions.append(self._open)
             self.model.transactions.append(self._open)
         transaction = self._open
@@ -265,16 +269,6 @@ class Transactor(_Writer):
         if rng.random() < self.offset_share and ledger.is_open:
             await self._send_offset(ledger, transaction, end)
         return True
-
-    def _new_transaction(self) -> Transaction:
-        """Return a transaction, which shares the loss of an earlier one whose epoch it reuses."""
-        if not self._session.is_v2:
-            return Transaction()
-        identity = (self._session.identity["producer_id"], self._session.identity["producer_epoch"])
-        for earlier in self.transactions:
-            if earlier.identity == identity and not earlier.is_whole:
-                return Transaction(identity=identity, loss=earlier.loss, has_lost_writes=True)
-        return Transaction(identity=identity)
 
     async def _write(self, ledger: Ledger, rng: Random, transaction: Transaction) -> int:
         """Send one batch until it is acknowledged, and return the offset after it."""
@@ -313,7 +307,9 @@ class Transactor(_Writer):
             transaction.committed = None
         ending_at = self.world.now
         self._note_coordinator()
+        issued = self.model.producer_epochs
         await self._session.end(commit=commit)
+        issued.add(self._session.id_and_epoch)  # a new epoch, in version 2
         self._idle_since = ending_at
         self.world.note(f"a transaction has ended, commit={commit}")
         transaction.committed = commit

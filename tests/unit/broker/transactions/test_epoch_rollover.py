@@ -190,3 +190,23 @@ def test_an_abort_without_a_transaction_has_a_start_time():
     driver = at_epoch(3)
     end(driver, False, driver.identity)
     assert [image.start_ms for image in driver.stored] == [NOW + 5, NOW + 5]
+
+
+@pytest.mark.parametrize(
+    ("epoch", "expected"),
+    [(32_500, ProducerIdentity(7, 32_512)), (32_512, FRESH), (32_700, FRESH)],
+)
+def test_a_new_producer_gets_a_new_id_if_the_last_block_may_be_used(epoch, expected):
+    driver = opened_v2(epoch=epoch)
+    end(driver, True, driver.identity)
+    after = reloaded(driver)
+    after.mark(P0)
+    assert init(after, None) == ProducerResult(NONE, expected)
+
+
+def test_a_producer_that_claims_the_loaded_epoch_skips_none():
+    driver = opened_v2(epoch=32_700)
+    end(driver, True, driver.identity)
+    after = reloaded(driver)
+    after.mark(P0)
+    assert init(after, after.identity) == ProducerResult(NONE, ProducerIdentity(7, 32_702))
