@@ -252,6 +252,12 @@ class Site(ABC):
         options = [f"--config {name}={value}" for name, value in self.config_of(topic).items()]
         self.kavka(f"topics create {topic.name} -p {topic.partitions} {' '.join(options)}")
         self.topics[topic.name] = topic
+
+        def assert_known() -> None:  # the next command may ask any broker
+            for broker in self.brokers:
+                assert topic.name in (each.name for each in self.metadata(broker).topics)
+
+        eventually(assert_known)
         return topic
 
     def file_settings(self) -> dict[str, str]:
