@@ -124,14 +124,6 @@ class TransactionImage(NamedTuple):
     """Whether the current or last transaction has records or offsets of a topic that syncs."""
 
     @property
-    def needs_sync(self) -> bool:
-        """Whether this image must be on disk before it takes effect."""
-        if self.state in (TransactionState.COMPLETE_COMMIT, TransactionState.COMPLETE_ABORT):
-            return False  # after its loss, the markers are merely written again
-        # An image without partitions begins an epoch, which may be used for any topic.
-        return self.is_synced or not self.partitions
-
-    @property
     def reserved_until(self) -> int | None:
         """The first epoch after this image's block, or None if its transactions bump no epoch."""
         if self.client_version < TRANSACTION_V2:

@@ -79,7 +79,14 @@ class _Pending(NamedTuple):
 class Transaction:
     """The state of one transactional id and its current transaction."""
 
-    __slots__ = ("_is_loaded", "_last", "_pending", "_unmarked", "current", "transactional_id")
+    __slots__ = (
+        "_last",
+        "_may_have_lost_epochs",
+        "_pending",
+        "_unmarked",
+        "current",
+        "transactional_id",
+    )
 
     def __init__(self, transactional_id: str, current: TransactionImage) -> None:
         """Create the state machine with ``current`` as its initial state.
@@ -89,7 +96,7 @@ class Transaction:
         """
         self.transactional_id = transactional_id
         self.current = current
-        self._is_loaded = True  # until the next initialization, later epochs may have been lost
+        self._may_have_lost_epochs = True  # from a load until the next initialization
         # The previous identity, kept until another producer takes over, because its producer may
         # have missed the epoch bump (KIP-360). As in Kafka 4.4, it is not stored.
         self._last = NO_IDENTITY
@@ -134,8 +141,12 @@ class Transaction:
 
     def needs_sync(self, image: TransactionImage) -> bool:
         """Return whether ``image``, the next state, must be on disk before it takes effect."""
-        begins_block = image.reserved_until not in (None, self.current.reserved_until)
-        return image.needs_sync or begins_block
+        if image.reserved_until not in (None, self.current.reserved_until):
+            return True  # it reserves a new block of epochs
+        if image.state in _COMPLETED.values():
+            return False  # after its loss, the markers are merely written again
+        # An image without partitions begins an epoch, which may be used for any topic.
+        return image.is_synced or not image.partitions
 
     def verify(
         self, identity: ProducerIdentity, partitions: Iterable[TopicPartition]
@@ -204,7 +215,7 @@ class Transaction:
         An accepted ``claim`` shows that no epoch was lost, because its producer would have had it.
         """
         reserved_until = self.current.reserved_until
-        if self._is_loaded and claim is None and reserved_until is not None:
+        if self._may_have_lost_epochs and claim is None and reserved_until is not None:
             return reserved_until
         return self.current.producer_epoch + 1
 
@@ -490,7 +501,7 @@ class Transaction:
         self.current = image
         self._last = pending.last
         if image.state is TransactionState.EMPTY:
-            self._is_loaded = False
+            self._may_have_lost_epochs = False
         effects = [] if callback is None else [RespondToProducer(callback, pending.success)]
         if image.state.is_prepared:
             effects += self._write_markers(TRANSACTION_V2 if is_bumped else 0)

@@ -9,7 +9,7 @@ from kavka.broker.config_admin import ConfigAdmin
 from kavka.broker.fetch import reader
 from kavka.broker.groups.deletion_markers import MarkerReader
 from kavka.broker.groups.offsets.committed import GroupOffsets
-from kavka.broker.transactions.model import TransactionImage
+from kavka.broker.transactions.transaction import Transaction
 from kavka.replication import deleted_epochs
 from kavka.replication.controller import producer_ids
 from kavka.replication.controller.override_store import OverrideStore
@@ -87,7 +87,7 @@ def _without_turns(before: Any) -> Any:
 
 
 CHANGES = {
-    "unsynced-outcome": [(TransactionImage, "needs_sync", lambda before: False)],
+    "unsynced-outcome": [(Transaction, "needs_sync", _returns(False))],
     "unsynced-rewind": [(GroupOffsets, "is_forward", _returns(True))],
     "offset-beyond-end": [(startup, "_lower_offsets", _resolves_to(True))],
     "reopened-transaction": [(ProducerState, "forget_transaction", _returns(None))],
