@@ -68,8 +68,9 @@ class Load:
     def run(self):
         while not self.stopping.wait(1 / RECORDS_PER_SECOND):
             self.write()
+            peaks = self.peaks  # a step that begins meanwhile must not inherit these
             for number, volume in self.volumes.items():
-                self.peaks[number] = max(self.peaks[number], percent(volume))
+                peaks[number] = max(peaks[number], percent(volume))
 
 
 def percent(volume):
@@ -95,7 +96,7 @@ def move(cluster, load, step, command):
         wait_for("the previous step's files to go", partial(has_no_deleted_replicas, volume), 90)
     preview = kavka(cluster[2], f"{command} --dry-run")
     assert preview.returncode == 0, preview.stderr
-    load.peaks.clear()
+    load.peaks = defaultdict(float)
     done = kavka(cluster[2], f"{command} --throttle 10000000")
     assert done.returncode == 0, done.stderr
     rows = [line.split() for line in preview.stdout.splitlines() if "%" in line]
