@@ -107,6 +107,11 @@ class MetadataCache:
         self._broker_watchers: list[Callable[[], None]] = []
         self._state_watchers: list[Callable[[str, Iterable[int]], None]] = []
 
+    @property
+    def lacks_topic_ids(self) -> bool:
+        """True if a topic has no known id, as under a controller with a fixed protocol version."""
+        return len(self._names) < len(self.topics)
+
     def topic_name(self, topic_id: bytes) -> str | None:
         """Return the name of the topic with this id, or None if there is none."""
         return self._names.get(topic_id)

@@ -20,7 +20,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network import lanes
-from kavka.broker.requests.apis import console_versions
+from kavka.broker.requests.apis import console_versions, without_topic_ids
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.keys import CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID
@@ -59,12 +59,16 @@ def handle_raw(broker: "Broker", request: "Request") -> bytes | ApiVersionsRespo
         request.connection.client_software = f"{name} {release}"
     if request.client_id.isdigit():  # another broker's heartbeat
         request.connection.lane = lanes.CLUSTER
-    if request.client_id in (CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID):
-        return _encode_response(broker, console_versions(broker.config), version)
-    # Cached, because every connection starts with this request and the response never changes.
+    is_console = request.client_id in (CONSOLE_CLIENT_ID, LOGIN_CLIENT_ID)
+    offered = console_versions(broker.config) if is_console else broker.offered_versions
+    if broker.metadata.lacks_topic_ids:
+        return _encode_response(broker, without_topic_ids(offered), version)
+    if is_console:
+        return _encode_response(broker, offered, version)
+    # Cached, because every connection starts with this request and this response never changes.
     encoded = broker.api_versions_bodies.get(version)
     if encoded is None:
-        encoded = _encode_response(broker, broker.offered_versions, version)
+        encoded = _encode_response(broker, offered, version)
         broker.api_versions_bodies[version] = encoded
     return encoded
 

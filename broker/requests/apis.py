@@ -5,6 +5,7 @@ APIs, each with a reason. The ApiVersions response is computed from :data:`HANDL
 offers exactly what it supports.
 """
 
+from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -24,6 +25,12 @@ _LAST_WITH_TOPIC_NAMES: Final = {0: 12, 8: 9, 9: 9, 28: 5}
 A cluster whose topics may have no ids offers no higher version. Otherwise the Java producer would
 use Produce v13 even for a topic without an id. Also, a commit by topic id would write records that
 Kafka 2.3 cannot read.
+"""
+
+_LAST_WITHOUT_KNOWN_IDS: Final = {**_LAST_WITH_TOPIC_NAMES, 1: 12}
+"""The highest versions to offer while this broker lacks a topic's id.
+
+They include Fetch, because a consumer can have learned that id from the controller.
 """
 
 
@@ -186,6 +193,14 @@ def offered_versions(compatibility: str, topic_ids: bool = True) -> dict[int, tu
             if low <= high:
                 offered[key] = (low, high)
     return offered
+
+
+def without_topic_ids(offered: Mapping[int, tuple[int, int]]) -> dict[int, tuple[int, int]]:
+    """Return ``offered`` without the versions that fail while this broker lacks a topic's id."""
+    return {
+        key: (low, min(high, _LAST_WITHOUT_KNOWN_IDS.get(key, high)))
+        for key, (low, high) in offered.items()
+    }
 
 
 def has_topic_ids(config: "BrokerConfig") -> bool:

@@ -13,8 +13,11 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from kavka.protocol.messages.k00_produce import ProduceRequest
+from kavka.protocol.messages.k01_fetch import FetchRequest
+from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests import java
-from tests.cluster.kafka_cluster import Cluster
+from tests.cluster.kafka_cluster import Cluster, Member
 from tests.cluster.metadata import read_metadata
 from tests.cluster.migration_guide import Machine, block, machine_with_kafka, reader_with
 from tests.support.broker_process import free_port, wait_for
@@ -322,9 +325,10 @@ def test_a_kafka_2_3_cluster_is_taken_over_and_returns(
 
 
 @with_kafka
+@pytest.mark.parametrize("controller", [1, 2])
 @pytest.mark.parametrize("leader", [1, 2])
 def test_transactions_end_while_only_one_broker_has_a_fixed_protocol(
-    zookeeper: ZooKeeper, tmp_path: Path, leader: int
+    zookeeper: ZooKeeper, tmp_path: Path, leader: int, controller: int
 ) -> None:
     """The producer takes transaction version 2 from broker 1, and uses it with broker 2 too."""
     factors = {
@@ -335,7 +339,9 @@ def test_transactions_end_while_only_one_broker_has_a_fixed_protocol(
     cluster = Cluster(zookeeper, tmp_path, 1, factors)
     cluster.add(2, {"inter.broker.protocol.version": "2.3"})
     try:
-        cluster.start()
+        cluster[controller].start()
+        cluster[3 - controller].start()
+        cluster.wait_for_brokers({1, 2})
         names = map("id-{}".format, itertools.count())
         name = next(each for each in names if cluster.coordinator(each, True).broker_id != leader)
         cluster.create(name, replica_assignment=[[leader]])
@@ -343,6 +349,43 @@ def test_transactions_end_while_only_one_broker_has_a_fixed_protocol(
         done = subprocess.run(line, input="a\nb\nc\n", capture_output=True, text=True, timeout=300)
         assert done.stdout.split() == ["committed"] * 3, done.stderr
         wait_for("the commits", lambda: len(values(cluster, name, "read_committed")) == 3, 10)
+    finally:
+        cluster.stop()
+
+
+def newest_produce_and_fetch(member: Member) -> tuple[int, int]:
+    with WireClient(member.port) as client:
+        offered = client.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
+    newest = {each.api_key: each.max_version for each in offered.api_keys}
+    return newest[ProduceRequest.API_KEY], newest[FetchRequest.API_KEY]
+
+
+@needs_zookeeper
+@pytest.mark.cluster
+def test_a_broker_offers_no_versions_with_topic_ids_until_a_controller_has_sent_them(
+    zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    """Java learns the ids from the controller, and would send them to the other broker for ever."""
+    setting = "inter.broker.protocol.version"
+    cluster = Cluster(zookeeper, tmp_path, 2, {setting: "2.3"})
+    controller, other = cluster[1], cluster[2]
+
+    def restart_without_setting(member: Member) -> None:
+        member.stop()
+        del member.settings[setting]
+        member.start()
+        cluster.wait_for_topic("t", 1)
+
+    try:
+        controller.start()
+        other.start()
+        cluster.wait_for_brokers({1, 2})
+        cluster.create("t", replica_assignment=[[2]])
+        assert newest_produce_and_fetch(other) == (12, 12)
+        restart_without_setting(other)
+        assert newest_produce_and_fetch(other) == (12, 12)
+        restart_without_setting(controller)
+        wait_for("the topic ids", lambda: min(newest_produce_and_fetch(other)) > 12)
     finally:
         cluster.stop()
 
