@@ -27,8 +27,8 @@ use Produce v13 even for a topic without an id. Also, a commit by topic id would
 Kafka 2.3 cannot read.
 """
 
-_LAST_WITHOUT_KNOWN_IDS: Final = {**_LAST_WITH_TOPIC_NAMES, 1: 12}
-"""The highest versions to offer while this broker lacks a topic's id.
+LAST_WITHOUT_KNOWN_IDS: Final = {**_LAST_WITH_TOPIC_NAMES, 1: 12}
+"""The highest versions that work while this broker lacks a topic's id.
 
 They include Fetch, because a consumer can have learned that id from the controller.
 """
@@ -198,7 +198,7 @@ def offered_versions(compatibility: str, topic_ids: bool = True) -> dict[int, tu
 def without_topic_ids(offered: Mapping[int, tuple[int, int]]) -> dict[int, tuple[int, int]]:
     """Return ``offered`` without the versions that fail while this broker lacks a topic's id."""
     return {
-        key: (low, min(high, _LAST_WITHOUT_KNOWN_IDS.get(key, high)))
+        key: (low, min(high, LAST_WITHOUT_KNOWN_IDS.get(key, high)))
         for key, (low, high) in offered.items()
     }
 

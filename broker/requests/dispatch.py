@@ -16,6 +16,7 @@ from kavka.broker.network.writer import size_of
 from kavka.broker.requests import time_slicing
 from kavka.broker.requests.apis import (
     HANDLERS,
+    LAST_WITHOUT_KNOWN_IDS,
     NOT_SUPPORTED,
     PRIVATE_HANDLERS,
     HandlerEntry,
@@ -90,6 +91,7 @@ class Route:
         "is_generator",
         "key",
         "lane",
+        "last_without_ids",
         "loaded",
         "max_version",
         "min_version",
@@ -108,6 +110,7 @@ class Route:
         self.lane = lane_of(entry.key)
         self.min_version = min_version
         self.max_version = max_version
+        self.last_without_ids = LAST_WITHOUT_KNOWN_IDS.get(entry.key, NEWEST)
         self.name = keys.api_name(entry.key)
         self.flexible_since = keys.FLEXIBLE_SINCE.get(entry.key, NEWEST + 1)
         self.loaded = False
@@ -193,6 +196,12 @@ class Dispatcher:
             raise MalformedFrame(
                 f"{route.name} version {version} is not supported, "
                 f"{route.min_version} to {route.max_version} are"
+            )
+        needs_topic_ids = version > route.last_without_ids
+        if needs_topic_ids and self._broker.metadata.lacks_topic_ids and not self._is_exempt(frame):
+            # The client asked for the versions before the metadata arrived, and must ask again.
+            raise Disconnect(
+                f"{route.name} version {version} needs topic ids, which the controller has not sent"
             )
         if size > REQUEST_BYTES_MAX and key not in (PRODUCE, keys.APPEND_COPY):
             raise MalformedFrame(

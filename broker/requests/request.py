@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.scheduler import Scheduler
     from kavka.broker.statistics.counters import ApiCounter
     from kavka.protocol.schema import Message
+    from kavka.replication.metadata import MetadataCache
     from kavka.runtime.clock import Clock
 
 __all__ = [
@@ -127,6 +128,7 @@ class RequestServices(Protocol):
     background_tasks: "set[asyncio.Task[None]]"
     clock: "Clock"
     loop: "asyncio.AbstractEventLoop"
+    metadata: "MetadataCache"
     scheduler: "Scheduler"
 
     @property

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from kavka.protocol.messages.k00_produce import ProduceRequest
-from kavka.protocol.messages.k01_fetch import FetchRequest
+from kavka.protocol.messages.k01_fetch import FetchRequest, FetchResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests import java
 from tests.cluster.kafka_cluster import Cluster, Member
@@ -386,6 +386,29 @@ def test_a_broker_offers_no_versions_with_topic_ids_until_a_controller_has_sent_
         assert newest_produce_and_fetch(other) == (12, 12)
         restart_without_setting(controller)
         wait_for("the topic ids", lambda: min(newest_produce_and_fetch(other)) > 12)
+    finally:
+        cluster.stop()
+
+
+@needs_zookeeper
+@pytest.mark.cluster
+def test_a_client_that_was_offered_topic_ids_too_early_is_disconnected(
+    zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    """A broker without any topic in its metadata, as during its start, offers all versions."""
+    cluster = Cluster(zookeeper, tmp_path, 2, {"inter.broker.protocol.version": "2.3"})
+    try:
+        cluster[1].start()
+        cluster[2].start()
+        cluster.wait_for_brokers({1, 2})
+        with WireClient(cluster[2].port) as early:
+            assert not early.call(FetchRequest(), FetchResponse, 13).error_code
+            cluster.create("t", replica_assignment=[[2]])
+            assert not early.call(FetchRequest(), FetchResponse, 12).error_code
+            with pytest.raises(ConnectionError):
+                early.call(FetchRequest(), FetchResponse, 13)
+        with WireClient(cluster[1].port) as client:  # the controller has the ids
+            assert not client.call(FetchRequest(), FetchResponse, 13).error_code
     finally:
         cluster.stop()
 
