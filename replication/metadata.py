@@ -112,6 +112,11 @@ class MetadataCache:
         """True if a topic has no known id, as under a controller with a fixed protocol version."""
         return len(self._names) < len(self.topics)
 
+    @property
+    def lacks_all_topic_ids(self) -> bool:
+        """True if there are topics, but no request by id can succeed."""
+        return not self._names and bool(self.topics)
+
     def topic_name(self, topic_id: bytes) -> str | None:
         """Return the name of the topic with this id, or None if there is none."""
         return self._names.get(topic_id)

@@ -11,6 +11,7 @@ from kavka.broker.produce import transactions
 from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
 from kavka.broker.produce.validation import validate_inline
 from kavka.broker.produce.write import NO_RECORDS, ProduceServices, Write
+from kavka.broker.requests.request import Disconnect
 from kavka.broker.security.authorization import (
     Operation,
     Resource,
@@ -20,6 +21,7 @@ from kavka.broker.security.authorization import (
 )
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import ATTRIBUTES, TRANSACTIONAL_MASK
+from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.tracebacks import without_frames
 
@@ -51,7 +53,7 @@ def decide(
     verification, before it appends any records.
 
     If ``body`` identifies topics by id, their names are filled in. The name of a topic with an
-    unknown id stays empty.
+    unknown id stays empty. In a cluster, a topic without an id raises Disconnect.
     """
     writes, unvalidated, is_cached, is_plain = _check_partitions(broker, request, body, now_ms)
     transactional_id = body.transactional_id
@@ -91,6 +93,10 @@ def _check_partitions(
     by_id = version >= _FIRST_WITH_TOPIC_IDS
     if by_id:
         for topic in body.topic_data:
+            if topic.topic_id == ZERO_UUID and not broker.config.embedded:
+                # Java sends this if its metadata is from a broker without ids. It cannot match an
+                # error to its batch, but retries after a disconnection.
+                raise Disconnect("a topic has no id")
             topic.name = broker.metadata.topic_name(topic.topic_id) or ""
     denied, transaction_error = _NO_TOPICS, None
     if broker.authorizer is not None:

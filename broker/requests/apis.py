@@ -28,7 +28,7 @@ Kafka 2.3 cannot read.
 """
 
 LAST_WITHOUT_KNOWN_IDS: Final = {**_LAST_WITH_TOPIC_NAMES, 1: 12}
-"""The highest versions that work while this broker lacks a topic's id.
+"""The highest versions to offer while this broker lacks a topic's id.
 
 They include Fetch, because a consumer can have learned that id from the controller.
 """

@@ -198,8 +198,8 @@ class Dispatcher:
                 f"{route.min_version} to {route.max_version} are"
             )
         needs_topic_ids = version > route.last_without_ids
-        if needs_topic_ids and self._broker.metadata.lacks_topic_ids and not self._is_exempt(frame):
-            # The client asked for the versions before the metadata arrived, and must ask again.
+        if needs_topic_ids and self._broker.metadata.lacks_all_topic_ids:
+            # The client got the versions while the metadata had no topics, and must ask again.
             raise Disconnect(
                 f"{route.name} version {version} needs topic ids, which the controller has not sent"
             )

@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from kavka.protocol.messages.k00_produce import ProduceRequest
+from kavka.protocol.messages.k00_produce import ProduceRequest, ProduceResponse, TopicProduceData
 from kavka.protocol.messages.k01_fetch import FetchRequest, FetchResponse
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from tests import java
@@ -386,6 +386,14 @@ def test_a_broker_offers_no_versions_with_topic_ids_until_a_controller_has_sent_
         assert newest_produce_and_fetch(other) == (12, 12)
         restart_without_setting(controller)
         wait_for("the topic ids", lambda: min(newest_produce_and_fetch(other)) > 12)
+
+        # A producer can still have metadata without ids.
+        unknown_id = ProduceRequest(acks=-1, topic_data=[TopicProduceData(topic_id=b"x" * 16)])
+        without_id = ProduceRequest(acks=-1, topic_data=[TopicProduceData()])
+        with WireClient(other.port) as client:
+            client.call(unknown_id, ProduceResponse, 13)
+            with pytest.raises(ConnectionError):
+                client.call(without_id, ProduceResponse, 13)
     finally:
         cluster.stop()
 
