@@ -8,6 +8,7 @@ from typing import Any
 from kavka.broker.context import Broker
 from kavka.broker.network.scheduler import Scheduler
 from kavka.config.broker import BrokerConfig
+from kavka.replication.metadata import MetadataCache
 from kavka.runtime.clock import ManualClock
 
 
@@ -22,6 +23,7 @@ def stub_broker(**components: Any) -> Broker:
         "clock": clock,
         "network": SimpleNamespace(manager=manager),
         "listeners": SimpleNamespace(endpoints={}),
+        "metadata": MetadataCache("cluster"),
         "quota_manager": SimpleNamespace(publish_to=lambda publish: None),
         "replicas": SimpleNamespace(purgatory=None),
     }
