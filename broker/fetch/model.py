@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.requests.request import Part, Request
     from kavka.protocol.schema import Buffer
-    from kavka.replication.metadata import MetadataCache
     from kavka.replication.partitions.purgatory import Purgatory
     from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.log.fetch_slice import FetchSlice
@@ -36,7 +35,6 @@ class FetchServices(RequestServices, AuthorizerProvider, Protocol):
     conversions: "Conversions"
     fetch_sessions: "FetchSessions"
     logs: "LogManager"
-    metadata: "MetadataCache"
     missed_offsets: dict[tuple[str, int], int]
     replicas: "ReplicaManager"
     purgatory: "Purgatory"

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.transactions.verification import TransactionVerifier
     from kavka.config.broker import BrokerConfig
-    from kavka.replication.metadata import MetadataCache
     from kavka.replication.partitions.purgatory import Purgatory
     from kavka.replication.replicas.replica_manager import ReplicaManager
 
@@ -47,7 +46,6 @@ class ProduceServices(RequestServices, AuthorizerProvider, Protocol):
     config: "BrokerConfig"
     conversions: "Conversions"
     transaction_verifier: "TransactionVerifier"
-    metadata: "MetadataCache"
     replicas: "ReplicaManager"
     purgatory: "Purgatory"
 

@@ -188,19 +188,20 @@ def offered_versions(compatibility: str, topic_ids: bool = True) -> dict[int, tu
         if key in ceiling:
             low, high = ceiling[key]
             low, high = max(low, entry.min_version), min(high, entry.max_version)
-            if not topic_ids:
-                high = min(high, _LAST_WITH_TOPIC_NAMES.get(key, high))
             if low <= high:
                 offered[key] = (low, high)
-    return offered
+    return offered if topic_ids else _capped(offered, _LAST_WITH_TOPIC_NAMES)
 
 
 def without_topic_ids(offered: Mapping[int, tuple[int, int]]) -> dict[int, tuple[int, int]]:
     """Return ``offered`` without the versions that fail while this broker lacks a topic's id."""
-    return {
-        key: (low, min(high, LAST_WITHOUT_KNOWN_IDS.get(key, high)))
-        for key, (low, high) in offered.items()
-    }
+    return _capped(offered, LAST_WITHOUT_KNOWN_IDS)
+
+
+def _capped(
+    offered: Mapping[int, tuple[int, int]], highest: Mapping[int, int]
+) -> dict[int, tuple[int, int]]:
+    return {key: (low, min(high, highest.get(key, high))) for key, (low, high) in offered.items()}
 
 
 def has_topic_ids(config: "BrokerConfig") -> bool:

@@ -1,4 +1,4 @@
-"""The guarantees hold when all brokers lose power, and cost asynchronous topics no fsync."""
+"""The guarantees hold when all brokers lose power, and cost asynchronous topics few fsyncs."""
 
 import errno
 import logging

@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from kavka.broker.share.state.model import Persister
     from kavka.config.broker import BrokerConfig
     from kavka.replication.controller.controller import Controller
-    from kavka.replication.metadata import MetadataCache
     from kavka.replication.partitions.purgatory import Purgatory
     from kavka.replication.replicas.replica_manager import ReplicaManager
     from kavka.storage.manager import LogManager
@@ -26,7 +25,6 @@ class ShareFetchServices(RequestServices, AuthorizerProvider, Protocol):
     controller: "Controller"
     conversions: "Conversions"
     logs: "LogManager"
-    metadata: "MetadataCache"
     missed_offsets: dict[tuple[str, int], int]
     node_id: int
     peers: "Peers | None"
