@@ -120,12 +120,12 @@ def overdue_ms(segments: Iterable[CompactableSegment], rules: CompactionRules, n
     """Return the time by which the oldest of ``segments`` exceeds max.compaction.lag.ms, or 0."""
     if rules.max_lag_ms == LONG_MAX:
         return 0
-    starts = [_start_time(each) for each in segments if each.size]
+    starts = [start_time(each) for each in segments if each.size]
     earliest = min((start for start in starts if start > 0), default=now_ms)
     return max(0, now_ms - rules.max_lag_ms - earliest)
 
 
-def _start_time(segment: CompactableSegment) -> int:
+def start_time(segment: CompactableSegment) -> int:
     """Return the time of a segment's first batch, or a later time if that has no timestamp."""
     first = segment.first_timestamp
     return first if first >= 0 else segment.largest_timestamp

@@ -360,7 +360,7 @@ class LogCleaner:
         try:
             hold_ms = _HOLD_MS if self.is_copied(topic_partition) else 0
             job = make_job(cleaned, found, self._config, self._keys, hold_ms)
-        except (OSError, CorruptIndex) as error:
+        except (OSError, KafkaError, CorruptIndex) as error:
             self._read_failed(topic_partition, error)
             return None
         begun = CleaningPass(

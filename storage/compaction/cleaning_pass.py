@@ -10,6 +10,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock_jumps import expiry_time_ms, jump_ms
 from kavka.storage.compaction.cleanable import DirtyRange
+from kavka.storage.compaction.grouping import merge_window
 from kavka.storage.compaction.job import (
     CleanedGroup,
     CleanedLog,
@@ -47,7 +48,7 @@ _REASON: Final = "compacted"
 def make_job(
     cleaned: Log, found: DirtyRange, config: BrokerConfig, keys: Keyring = NO_KEYS, hold_ms: int = 0
 ) -> CleaningJob:
-    """Return the job that compacts the given log. Raises OSError and CorruptIndex."""
+    """Return the job that compacts the given log. Raises OSError, KafkaError, CorruptIndex."""
     topic, segments = cleaned.config, cleaned.segments
     threads = max(config.get_int("log.cleaner.threads"), 1)
     end = found.first_uncleanable
@@ -55,7 +56,7 @@ def make_job(
         name=str(cleaned.topic_partition),
         directory=cleaned.directory,
         segments=tuple(
-            SourceSegment(each.base_offset, each.size)
+            SourceSegment(each.base_offset, each.size, merge_window(each, topic))
             for each in segments
             if each.base_offset < end
         ),

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator
 from threading import Event
 from typing import Final, NamedTuple
 
+from kavka.protocol.records.batch import NO_TIMESTAMP
+from kavka.protocol.records.record import INT64_MAX
 from kavka.runtime.clock import Clock
 from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import is_transient
@@ -45,11 +47,23 @@ The log cleaner sends it after swapping in the new segment that the worker repor
 """
 
 
+class MergeWindow(NamedTuple):
+    """The timestamps that decide which segments one may be merged with, in ms.
+
+    A merged segment expires with its newest record, so merging delays the expiry of the others.
+    By default, a segment may be merged with any other.
+    """
+
+    newest: int = NO_TIMESTAMP  # the timestamp by which retention judges the segment
+    limit: int = INT64_MAX  # the newest timestamp that a merge may give it
+
+
 class SourceSegment(NamedTuple):
     """An inactive segment to be compacted, as it was when the job was created."""
 
     base_offset: int
     size: int  # bytes
+    window: MergeWindow = MergeWindow()
 
 
 class ProducerLastBatch(NamedTuple):

@@ -30,7 +30,7 @@ import os
 from collections.abc import Generator, Iterator, Sequence
 from itertools import pairwise
 from struct import Struct
-from typing import Final, NamedTuple
+from typing import Final
 
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -45,6 +45,7 @@ from kavka.protocol.records.batch import (
 from kavka.protocol.records.control import ControlType, EndTxnMarker, read_end_txn_marker
 from kavka.protocol.records.legacy import read_records
 from kavka.protocol.records.record import INT64_MAX
+from kavka.storage.compaction.grouping import SourceSize, group_segments
 from kavka.storage.compaction.job import (
     CleanedGroup,
     CleanedLog,
@@ -68,7 +69,6 @@ from kavka.storage.compaction.record_filter import (
 from kavka.storage.compaction.transactions import CleanedTransactions
 from kavka.storage.encryption.batches import FRONT_SIZE, decrypt, key_id_of, whole_batches
 from kavka.storage.fs import FileSystem
-from kavka.storage.log.segment import MAX_RELATIVE_OFFSET
 from kavka.storage.log.txn_index import AbortedTxn, decode_entries
 from kavka.storage.names import (
     CLEANED_SUFFIX,
@@ -92,46 +92,6 @@ There is a ``CleanedGroup`` for each new segment, and then a final ``CleanedLog`
 
 Chunk = tuple[bytes, list[tuple[int, int, int]]]
 """Bytes read from a log, and (position, size, magic) of each complete batch in them."""
-
-
-class SourceSize(NamedTuple):
-    """The file sizes of a segment in bytes, for grouping."""
-
-    base_offset: int
-    size: int
-    index_size: int
-    time_index_size: int
-
-
-def group_segments(
-    segments: Sequence[SourceSize], segment_bytes: int, index_bytes: int, end_offset: int
-) -> list[list[SourceSize]]:
-    """Split consecutive segments into groups that each fit into one segment.
-
-    ``end_offset`` is the upper bound of the offsets in the last segment.
-    """
-    groups: list[list[SourceSize]] = []
-    sizes = (0, 0, 0)
-    for number, segment in enumerate(segments):
-        following = segments[number + 1].base_offset if number + 1 < len(segments) else end_offset
-        total = (
-            sizes[0] + segment.size,
-            sizes[1] + segment.index_size,
-            sizes[2] + segment.time_index_size,
-        )
-        if (
-            groups
-            and total[0] <= segment_bytes
-            and total[1] <= index_bytes
-            and total[2] <= index_bytes
-            and following - 1 - groups[-1][0].base_offset <= MAX_RELATIVE_OFFSET
-        ):
-            groups[-1].append(segment)
-            sizes = total
-        else:
-            groups.append([segment])
-            sizes = (segment.size, segment.index_size, segment.time_index_size)
-    return groups
 
 
 def remove_cleaned(fs: FileSystem, directory: str) -> None:
@@ -198,6 +158,7 @@ class Rewriter:
                 each.size,
                 self._file_size(each.base_offset, INDEX_SUFFIX),
                 self._file_size(each.base_offset, TIME_INDEX_SUFFIX),
+                each.window,
             )
             for each in sources
         ]

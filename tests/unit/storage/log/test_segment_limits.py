@@ -17,14 +17,15 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage.directories.capacity_guard import CapacityGuard
+from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.log import segment_limits
 from kavka.storage.log.log import Log
 from kavka.storage.memory_fs import MemoryFileSystem
 from kavka.storage.open_files import ROLLED_OPEN_MAX
 from tests.support.broker_process import until
-from tests.support.logs import append, batch, new_manager, read_values
-from tests.unit.storage.cleaner_support import put
+from tests.support.logs import TP, append, batch, new_manager, read_values, records
+from tests.unit.storage.cleaner_support import Cleaning, put, raw
 
 MB = 1_000_000
 MINUTE = 60_000
@@ -231,6 +232,73 @@ async def test_a_windowed_topic_does_not_roll_for_its_retention() -> None:
             storage.write(log, MB // 2)
             storage.wait(24 * HOUR)
         assert len(log.segments) == 1
+
+
+HOURLY_ROLLS = {"capacity_budget_bytes": 10 * MB, "log_cleaner_enable": "false"}
+"""Settings under which the capacity limit rolls each hour of a table, which cleans itself."""
+
+
+class Table:
+    """A ``compact,delete`` log that is compacted whenever it is due."""
+
+    def __init__(self, storage: Storage, **configs: object) -> None:
+        self.storage = storage
+        self.log = storage.log(TP.topic, TP.partition, cleanup_policy="compact,delete", **configs)
+        files = storage.logs.open_files
+        place = SimpleNamespace(fs=storage.fs, clock=storage.clock, open_files=files, keys=NO_KEYS)
+        self._cleaning = Cleaning(place, self.log)
+        self.most_segments = 0
+        self.oldest_age = 0
+
+    async def run(self, hours: int, *, has_rare_keys: bool = True, age: int = 0) -> None:
+        """Update one key with 300 KB each hour, and write another key that is never updated."""
+        for _ in range(hours):
+            now = self.storage.clock.wall_ms()
+            if has_rare_keys:
+                put(self.log, (b"rare-%d" % now, b"value"), timestamp=now - age)
+            put(self.log, (b"busy", bytes(300_000)), timestamp=now - age)
+            self._cleaning.clean(due=True)
+            await self.storage.logs.maintenance.check_retention()
+            oldest = next(records(raw(self.log)))
+            self.oldest_age = max(self.oldest_age, now - oldest.timestamp)
+            self.most_segments = max(self.most_segments, len(self.log.segments))
+            self.storage.wait(HOUR)
+
+
+@in_loop
+async def test_merges_delay_the_expiry_of_a_key_by_a_tenth_at_most() -> None:
+    async with running(**HOURLY_ROLLS) as storage:
+        table = Table(storage)
+        await table.run(10 * 24)
+        assert 70 * HOUR < table.oldest_age <= 72 * HOUR * 1.1
+        assert table.most_segments <= 15
+
+
+@in_loop
+async def test_emptied_segments_do_not_pile_up() -> None:
+    async with running(**HOURLY_ROLLS) as storage:
+        table = Table(storage, retention_ms=9 * HOUR)  # no two hours may be merged
+        await table.run(48, has_rare_keys=False)
+        assert table.most_segments <= 6
+
+
+@in_loop
+async def test_merging_is_free_behind_a_record_from_the_future() -> None:
+    async with running(**HOURLY_ROLLS) as storage:
+        table = Table(storage)
+        await table.run(1, age=-100 * HOUR)
+        await table.run(99)
+        assert table.most_segments <= 5
+        await table.run(100)
+        assert next(records(raw(table.log))).timestamp >= storage.clock.wall_ms() - 72 * HOUR * 1.1
+
+
+@in_loop
+async def test_merging_is_free_without_a_retention_time() -> None:
+    async with running(**HOURLY_ROLLS) as storage:
+        table = Table(storage, retention_ms=-1)
+        await table.run(48)
+        assert table.most_segments <= 5
 
 
 # -- capacity ---------------------------------------------------------------------------------
