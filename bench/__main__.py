@@ -46,7 +46,8 @@ _WITH_ROWS = (
     small_brokers,
     change,
 )
-ROWS = dict.fromkeys([*(row for each in _WITH_ROWS for row in each.ROWS), overload.ENDURANCE])
+_OTHER_ROWS = overload.ENDURANCE, change.AFTER_REFUSAL
+ROWS = dict.fromkeys([*(row for each in _WITH_ROWS for row in each.ROWS), *_OTHER_ROWS])
 
 
 def _parse() -> argparse.Namespace:

@@ -137,6 +137,10 @@ class MetadataCache:
         """Return the name of a deleted topic, if this broker has known the topic."""
         return self._deleted_ids[topic_id] if self.is_deleted(topic_id) else None
 
+    def last_name_or_id(self, topic_id: bytes) -> str | bytes:
+        """Return the name that a topic has or had, or its id if the name is unknown."""
+        return self.topic_name(topic_id) or self.former_name(topic_id) or topic_id
+
     def _note_deleted(self, topic_id: bytes) -> None:
         if topic_id == ZERO_UUID:
             return

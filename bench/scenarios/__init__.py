@@ -39,6 +39,6 @@ SCENARIOS: Final = {
     "copy": 3,
     "schema_registry": 0.5,
     "pauses": 10,
-    "change": 8,
+    "change": 15,
 }
 """The estimated minutes of each, in run order. The command line uses ``-`` instead of ``_``."""

@@ -7,7 +7,9 @@ Every round starts new processes, because memory layout can favour one process.
 
 import statistics
 import subprocess
+import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from functools import partial
 from typing import Final, TypeVar
 
@@ -15,10 +17,18 @@ from bench.brokers import Broker, BrokerFactory, Kavka, environment, erase
 from bench.measure import cpu_seconds, pinned_apart, warm_memory
 from bench.run import Run, all_running
 from bench.scenarios import consume, produce, startup
-from bench.wire import Client, batch_of, new_topic_name, produce_frame, times
+from bench.wire import Client, batch_of, new_topic_name, produce_frame, produce_many_frame, times
+from kavka.protocol.messages.k00_produce import ProduceResponse
+from kavka.protocol.records.batch import build_batch
+from kavka.protocol.records.record import Record
+from kavka.replication.partitions.refusals import REFUSAL_SECONDS
+from tests.support.wire import produce_request
 
 PAIRS: Final = 20
-COLD_PAIRS_FACTOR: Final = 5  # with only PAIRS cold reads, a version differs from itself by 5 %
+NOISY_PAIRS_FACTOR: Final = 5  # with only PAIRS cold reads, a version differs from itself by 5 %
+_WIDE_PARTITIONS: Final = 10
+AFTER_REFUSAL: Final = "after-refusal"
+"""The row that waits six minutes, and is therefore measured after all rounds of the others."""
 REQUEST_KINDS: Final = (
     produce.Case("idempotent", 4 * produce.KB, 500, acks=-1, producer="idempotent"),
     produce.Case("transactional", 4 * produce.KB, 500, acks=-1, producer="transactional"),
@@ -49,6 +59,8 @@ def run(run: Run) -> None:
         print(f"  round {number + 1} of {run.rounds}", flush=True)
         for compare in rows:
             compare(run)
+    if AFTER_REFUSAL in (run.options.rows or [AFTER_REFUSAL]):
+        _compare_connections(run)
 
 
 def _compare_starts(run: Run) -> None:
@@ -73,11 +85,44 @@ def _compare_requests(run: Run) -> None:
             _produce("read", consume.BATCH, 500, 8, broker)
         for label, case in cases.items():
             run.results.add(f"{label}: CPU", "kavka", _ratio(partial(_cpu, case), brokers))
-        cold = _ratio(_cpu_of_cold_fetch, brokers, COLD_PAIRS_FACTOR)
+        cold = _ratio(_cpu_of_cold_fetch, brokers, NOISY_PAIRS_FACTOR)
         run.results.add("fetch, cold: CPU", "kavka", cold)
         for kind in REQUEST_KINDS:
             ratio = _ratio(partial(_cpu_per_request, kind), brokers)
             run.results.add(f"produce, {kind.label}: CPU", "kavka", ratio)
+
+
+def _compare_connections(run: Run) -> None:
+    """Compare a connection whose refused batch has expired with a fresh one, in this version.
+
+    The rounds share one broker, so that they also share the wait for the expiry.
+    """
+    with all_running(run.versions[:1]) as (broker,), ExitStack() as stack:
+        refused = [stack.enter_context(Client(broker.bootstrap)) for _ in range(run.rounds)]
+        for client in refused:
+            _send_refused_batch(client)
+        print(f"  waiting {REFUSAL_SECONDS:.0f} s for the refusals to expire", flush=True)
+        time.sleep(REFUSAL_SECONDS)
+        stack.enter_context(pinned_apart([broker.pid]))
+        fresh = stack.enter_context(Client(broker.bootstrap))
+        fresh.create_topic("written", _WIDE_PARTITIONS)
+        for client in refused:
+            measure = partial(_cpu_of_wide_requests, broker)
+            ratio = _ratio(measure, [client, fresh], NOISY_PAIRS_FACTOR)
+            run.results.add("produce after an expired refusal ÷ without one: CPU", "kavka", ratio)
+
+
+def _send_refused_batch(client: Client) -> None:
+    """Write to a topic that does not exist, so that no later write makes the broker forget it."""
+    record = Record(0, produce.NOW, None, b"refused")
+    batch = build_batch([record], base_offset=0, producer_id=1, producer_epoch=0, base_sequence=0)
+    response = client.call(produce_request("missing", batch), ProduceResponse, 7)
+    assert response.responses[0].partition_responses[0].error_code, response
+
+
+def _cpu_of_wide_requests(broker: Broker, client: Client) -> float:
+    frame = produce_many_frame("written", range(_WIDE_PARTITIONS), batch_of(150), 1)
+    return _cpu(lambda _: client.pump(times(frame, 300), 5, "written"), broker)
 
 
 ROWS: Final = {"start": _compare_starts, "import": _compare_imports, "requests": _compare_requests}

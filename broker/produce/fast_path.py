@@ -18,7 +18,6 @@ from struct import Struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kavka.broker.network import lanes
-from kavka.broker.produce import refusals
 from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
 from kavka.broker.produce.decision import NO_ACKS, may_still_write
 from kavka.broker.produce.delayed_produce import DelayedProduce
@@ -55,6 +54,7 @@ from kavka.protocol.records.batch import (
     stamp,
 )
 from kavka.protocol.records.record import INT64_MAX
+from kavka.replication.partitions import refusals
 from kavka.replication.partitions.partition import Partition
 from kavka.storage.log.append import AppendFields
 
@@ -381,8 +381,8 @@ class ProduceFastPath:
         """
         authorizer, partition = self._broker.authorizer, target.partition
         connection = self._connection
-        may_overtake = connection.refused_batches or self._now() < partition.new_leader_until
-        if may_overtake and refusals.needs_check(connection, partition, header):
+        may_overtake = refusals.applies(connection, partition)
+        if may_overtake and refusals.needs_check(connection, partition, header, self._now()):
             return False
         if partition.log.config is not target.config:
             return False  # the normal path applies the new config, and then calls add()
@@ -498,7 +498,7 @@ class ProduceFastPath:
                 frame = template.frame(0, base_offset, log_start)
                 pending.complete(frame[template.header_size :])
             else:
-                refusals.note_unacknowledged(self._connection, write.partition, header)
+                refusals.note_unacknowledged(self._connection, write.partition, header, self._now())
                 topics = _topics_of(write.partition)
                 pending.complete(build_response(self._broker, pending.request, topics, (write,)))
         waiting.clear()

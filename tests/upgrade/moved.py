@@ -5,6 +5,7 @@ import runpy
 from pathlib import Path
 
 MOVED = {
+    "kavka.broker.produce.refusals": "kavka.replication.partitions.refusals",
     "kavka.cli.completion": "kavka.cli.syntax.completion",
     "kavka.cli.console_client": "kavka.cli.rest.console_client",
     "kavka.cli.console_consumer": "kavka.cli.records.console_consumer",

@@ -424,10 +424,10 @@ def test_the_high_watermark_stops_waiting_for_a_follower_whose_addition_was_reje
 def test_a_leader_is_new_to_producers_after_an_election_but_not_after_an_epoch_bump() -> None:
     case = Case()
     case.partition.become_leader(6)
-    assert case.partition.new_leader_until < case.clock.monotonic()
+    assert case.partition.assumed_refusals is None
     case.partition.become_follower(2, 7)
     case.partition.become_leader(8)
-    assert case.partition.new_leader_until > case.clock.monotonic()
+    assert case.partition.assumed_refusals.expires_at > case.clock.monotonic()
 
 
 def test_a_broker_without_a_replica_neither_joins_nor_leaves_the_isr() -> None:
