@@ -124,6 +124,9 @@ class ConsumerGroup:
         step = UpdateBuilder(self.data)
         if beat.epoch in (LEAVE_EPOCH, STATIC_LEAVE_EPOCH):
             return self._leave(step, beat, now)
+        if (waiting := self._awaiting_epoch(beat)) is not None:
+            reply = HeartbeatResult(waiting.member_id, waiting.epoch, waiting.assigned)
+            return Decision(step.updates, step.data, reply)
         before = self._validate_member(step, beat)
         reason = self._update_member(step, beat, before, topics)
         reason = yield from self._update_target(step, beat, reason, topics, now)
@@ -139,10 +142,25 @@ class ConsumerGroup:
             step.do(SetCurrent(after.member_id, current_of(after)))
         send_assignment = beat.is_full or after.assigned != member.assigned
         send_assignment |= member.member_id in self.unannounced
+        send_assignment |= member.member_id in self.unconfirmed  # its last response was an error
         reply = HeartbeatResult(
             after.member_id, after.epoch, after.assigned if send_assignment else None
         )
         return Decision(step.updates, step.data, reply, reason, after)
+
+    def _awaiting_epoch(self, beat: HeartbeatParams) -> ConsumerMember | None:
+        """Return the sender if it only repeats a heartbeat whose new epoch is still unconfirmed.
+
+        The member cannot know that epoch, so it must not be fenced. Nor may it advance again,
+        because only a member's last two epochs are known.
+        """
+        if beat.member_id not in self.unconfirmed or beat.epoch == JOIN_EPOCH:
+            return None
+        member = self.data.members[beat.member_id]
+        has_previous_epoch = beat.epoch == member.previous_epoch < member.epoch
+        owns_no_others = beat.owned is None or beat.owned <= member.holds
+        is_unchanged = _with_metadata(member, beat) == member
+        return member if has_previous_epoch and owns_no_others and is_unchanged else None
 
     def _validate_member(self, step: UpdateBuilder, beat: HeartbeatParams) -> ConsumerMember | None:
         """Validate the sender and return its current state, or None if it is a new member.
@@ -206,25 +224,8 @@ class ConsumerGroup:
         none.
         """
         known = before or ConsumerMember(beat.member_id)
-        # A join states all settings. A restarted static member must not inherit those it dropped.
-        kept = ConsumerMember(beat.member_id) if beat.epoch == JOIN_EPOCH else known
-        names = kept.names if beat.topics is None else beat.topics
-        regex = kept.regex if beat.regex is None else beat.regex or None
-        updated = known._replace(
-            instance_id=beat.instance_id or known.instance_id,
-            rack_id=beat.rack_id or known.rack_id,
-            client_id=beat.client_id,
-            client_host=beat.client_host,
-            names=names,
-            regex=regex,
-            assignor=beat.assignor or kept.assignor,
-            classic=beat.classic,
-            rebalance_timeout_ms=(
-                known.rebalance_timeout_ms
-                if beat.rebalance_timeout_ms == -1
-                else beat.rebalance_timeout_ms
-            ),
-        )
+        updated = _with_metadata(known, beat)
+        names, regex = updated.names, updated.regex
         if before is None or updated != known:
             step.do(SetMember(updated))
             step.drop_unused_regexes()
@@ -592,6 +593,29 @@ def _check_offset_epoch(member: ConsumerMember, epoch: int) -> ErrorCode:
     if epoch == member.epoch:
         return ErrorCode.NONE
     return ErrorCode.STALE_MEMBER_EPOCH if member.classic is None else ErrorCode.ILLEGAL_GENERATION
+
+
+def _with_metadata(known: ConsumerMember, beat: HeartbeatParams) -> ConsumerMember:
+    """Return a member with the subscription and the other metadata that its heartbeat states."""
+    # A join states all settings. A restarted static member must not inherit those it dropped.
+    kept = ConsumerMember(beat.member_id) if beat.epoch == JOIN_EPOCH else known
+    names = kept.names if beat.topics is None else beat.topics
+    regex = kept.regex if beat.regex is None else beat.regex or None
+    return known._replace(
+        instance_id=beat.instance_id or known.instance_id,
+        rack_id=beat.rack_id or known.rack_id,
+        client_id=beat.client_id,
+        client_host=beat.client_host,
+        names=names,
+        regex=regex,
+        assignor=beat.assignor or kept.assignor,
+        classic=beat.classic,
+        rebalance_timeout_ms=(
+            known.rebalance_timeout_ms
+            if beat.rebalance_timeout_ms == -1
+            else beat.rebalance_timeout_ms
+        ),
+    )
 
 
 def _check_epoch(member: ConsumerMember, beat: HeartbeatParams) -> None:

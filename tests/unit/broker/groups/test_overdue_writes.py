@@ -4,12 +4,17 @@ import gc
 
 import pytest
 
-from kavka.broker.groups.consumer.member import JOIN_EPOCH, LEAVE_EPOCH, NO_PARTITIONS
+from kavka.broker.groups.consumer.member import (
+    JOIN_EPOCH,
+    LEAVE_EPOCH,
+    NO_PARTITIONS,
+    TopicIdPartition,
+)
 from kavka.broker.groups.consumer.messages import HeartbeatParams
 from kavka.broker.groups.model import LeavingMember
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode
-from tests.unit.broker.groups.consumer.harness import ConsumerHarness
+from tests.unit.broker.groups.consumer.harness import EVERYTHING, ConsumerHarness
 from tests.unit.broker.groups.harness import AT_ONCE, T0, Harness
 
 TIMED_OUT = ErrorCode.REQUEST_TIMED_OUT
@@ -141,6 +146,62 @@ def test_a_replicated_write_does_not_confirm_the_members_next_one():
         harness.beat(HeartbeatParams("a", epoch, rack_id=rack_id))
     harness.log.replicate(number=1)
     assert harness.beat(HeartbeatParams("a", epoch, rack_id="second")) is None
+
+
+def with_unconfirmed_epoch():
+    """Return a coordinator and the heartbeat of a member whose new epoch has timed out."""
+    harness = ConsumerHarness()
+    beat = HeartbeatParams("a", harness.join_consumer().epoch)
+    harness.log.replicates = False
+    harness.beat(JOIN._replace(member_id="b", topics=frozenset("u")))
+    assert harness.beat(beat) is None
+    harness.log.replicate(TIMED_OUT)
+    return harness, beat
+
+
+@pytest.mark.parametrize("owned", [None, EVERYTHING], ids=["librdkafka", "java"])
+def test_a_member_keeps_its_partitions_while_its_new_epoch_is_unconfirmed(owned):
+    harness, beat = with_unconfirmed_epoch()
+    beat = beat._replace(owned=owned)
+    for member_id in "cde":  # each join brings a further epoch
+        harness.beat(JOIN._replace(member_id=member_id, topics=frozenset("u")))
+        assert harness.beat(beat) is None
+        harness.log.replicate(TIMED_OUT)
+    catch_up(harness)
+    assert harness.beat(beat).reply == ("a", beat.epoch + 1, EVERYTHING)
+    assert harness.beat(beat._replace(epoch=beat.epoch + 1)).reply.epoch == beat.epoch + 4
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"epoch": 1},
+        {"topics": frozenset("u")},
+        {"owned": frozenset({TopicIdPartition(b"u" * 16, 0)})},
+    ],
+)
+def test_an_unconfirmed_epoch_excuses_only_a_repeated_heartbeat(change):
+    harness, beat = with_unconfirmed_epoch()
+    assert harness.beat(beat._replace(**change)).error is ErrorCode.FENCED_MEMBER_EPOCH
+
+
+def test_a_confirmed_epoch_fences_the_previous_one():
+    harness, beat = with_unconfirmed_epoch()
+    catch_up(harness)
+    assert harness.beat(beat).error is ErrorCode.NONE
+    assert harness.beat(beat).error is ErrorCode.FENCED_MEMBER_EPOCH
+
+
+def test_a_member_hears_of_a_revocation_whose_write_has_timed_out():
+    harness = ConsumerHarness()
+    beat = HeartbeatParams("a", harness.join_consumer().epoch)
+    harness.join_consumer("b")
+    harness.log.replicates = False
+    assert harness.beat(beat) is None
+    harness.log.replicate(TIMED_OUT)
+    catch_up(harness)
+    assert len(harness.beat(beat).reply.assigned) == len(EVERYTHING) / 2
+    assert harness.beat(beat).reply.assigned is None
 
 
 def test_a_member_that_has_left_is_not_remembered_as_unconfirmed():
