@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from kavka.management.web.messages import parse_time
+from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
 from tests.support.broker_process import BrokerProcess
 from tests.support.cli import kavka, run
+from tests.support.wire import WireClient
 
 HOUR_MS = 3_600_000
 
@@ -179,3 +181,26 @@ def test_the_refusal_of_dashed_minutes_names_the_cause(broker: BrokerProcess) ->
     done = kavka(broker, "records delete t --before-time 2026-01-31-08-15")
     assert done.returncode == 2
     assert "minutes or a zone" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "is_deleted"), [("1d", False), ("5min", False), ("now", True), ("2100-01-01", True)]
+)
+def test_records_without_timestamps_do_not_count_as_old(
+    broker: BrokerProcess, text: str, is_deleted: bool
+) -> None:
+    topic = f"untimed-{text}"
+    yesterday = int(time.time() * 1000) - 30 * HOUR_MS
+    with WireClient(broker.port) as client:
+        client.create_topics(topic, partitions=3)  # the last one stays empty
+        for partition, timestamp in enumerate([NO_TIMESTAMP, yesterday]):
+            batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
+            client.produce(topic, batch, partition=partition)
+    done = kavka(broker, f"records delete {topic} --before-time {text} --execute")
+    untimed, old, empty = done.stdout.splitlines()
+    assert ("deleted: 1" if is_deleted else "have no timestamps") in untimed
+    assert "deleted: 1" in old
+    assert "deleted: 0" in empty
+    assert done.returncode == (0 if is_deleted else 1)
+    starts = kavka(broker, f"records offsets {topic} --time earliest").stdout
+    assert f"{topic}:0:{int(is_deleted)}" in starts

@@ -10,6 +10,12 @@ from kavka.client.consumer.fetcher import fetch
 from kavka.client.copy import partition
 from kavka.client.copy.cluster import ClusterSide
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.records.batch import (
+    NO_TIMESTAMP,
+    Record,
+    build_batch,
+    read_header,
+)
 from kavka.protocol.topics import TopicPartition
 from tests.copying.helpers import (
     await_end,
@@ -30,6 +36,7 @@ from tests.copying.helpers import (
     transactional,
 )
 from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.wire import WireClient
 
 
 @pytest.mark.usefixtures("without_markers")
@@ -90,6 +97,23 @@ def test_old_records_that_the_source_retains_do_not_expire(
     fill(new, f"{topic}-clock", "retention.ms=1")
     wait_for("retention", lambda: bounds(new, f"{topic}-clock") == (20, 20))
     assert len(read(new, topic)) == 50
+
+
+def test_a_copy_of_records_without_timestamps_gets_none(
+    old: BrokerProcess, new: BrokerProcess, topic: str
+) -> None:
+    """A segment expires by its newest timestamp, even if later records have none."""
+    create(old, topic, "retention.ms=3600000")
+    untimed = [Record(offset, NO_TIMESTAMP, None, b"value") for offset in range(5)]
+    with WireClient(old.port) as client:
+        client.produce(topic, build_batch(untimed, base_offset=0))
+        client.produce(topic, build_batch(untimed, base_offset=0))
+    purge(old, topic, 5)
+    copy(old, new, "--topic", topic)
+    assert read(new, topic) == read(old, topic)
+    assert len(read(new, topic)) == 5
+    stored = min((new.data_dir / f"{topic}-0").glob("*.log")).read_bytes()
+    assert read_header(stored).max_timestamp == NO_TIMESTAMP
 
 
 @pytest.mark.parametrize("is_retried", [True, False])

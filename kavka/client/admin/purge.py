@@ -1,5 +1,6 @@
 """Deletion of a topic's records: all of them, or those before an offset or a time."""
 
+import time
 from collections.abc import Iterable, Mapping
 from typing import Final
 
@@ -22,7 +23,8 @@ from kavka.protocol.messages.k02_list_offsets import (
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
 
-_NO_OFFSET: Final = -1  # from ListOffsets, if all records are older than the requested time
+_NO_OFFSET: Final = -1  # from ListOffsets, if no record has the requested time or a later one
+_PRESENT_MS: Final = 10_000  # a caller's "now" can be this old, as it connects first
 
 
 async def purge_topic(
@@ -37,11 +39,13 @@ async def purge_topic(
     """Delete the oldest records of a topic, or of one partition.
 
     The deletion ends at ``before_offset``, at the first record whose timestamp is ``before_time``
-    (Unix ms) or later, or else at the high watermark.
+    (Unix ms) or later, or else at the high watermark. A time in the past is an error for a
+    partition whose records have no timestamps.
 
     Return the range of deleted offsets, or an error, for each partition. Raises KafkaError without
     deleting anything if the topic does not exist, is internal, or has ``cleanup.policy=compact``.
     """
+    is_past = before_time is not None and before_time < time.time() * 1000 - _PRESENT_MS
     await require_allowed(cluster, [topic], Action.DELETE)
     partitions = unwrap(await describe_topics(cluster, [topic]), topic).partitions
     tps = [
@@ -58,6 +62,9 @@ async def purge_topic(
         # The high watermarks were read first, so a record that arrives meanwhile is kept.
         first_kept = await _offsets(cluster, _known(ends), before_time)
         ends |= {tp: offset for tp, offset in first_kept.items() if offset != _NO_OFFSET}
+        if is_past:
+            emptied = [tp for tp, offset in first_kept.items() if offset == _NO_OFFSET]
+            ends |= await _of_unknown_age(cluster, [tp for tp in emptied if starts[tp] != ends[tp]])
     if before_offset is not None:
         ends |= {tp: _in_range(tp, before_offset, end) for tp, end in _known(ends).items()}
     if not dry_run:
@@ -128,6 +135,26 @@ async def _offsets(
 ) -> dict[TopicPartition, int | KafkaError]:
     found = await list_offsets(cluster, dict.fromkeys(tps, timestamp))
     return {tp: each.offset if isinstance(each, Offset) else each for tp, each in found.items()}
+
+
+async def _of_unknown_age(
+    cluster: ClusterClient, tps: Iterable[TopicPartition]
+) -> dict[TopicPartition, KafkaError]:
+    """Return an error for each of the partitions in which no record is known to have a timestamp.
+
+    A search by time finds none of their records, however recent they are.
+    """
+    message = tr(
+        "The records have no timestamps, so their age is unknown. Delete up to an offset, or "
+        "delete all of them"
+    )
+    errors = {}
+    for tp, first_timed in (await _offsets(cluster, tps, 0)).items():
+        if isinstance(first_timed, KafkaError):
+            errors[tp] = first_timed
+        elif first_timed == _NO_OFFSET:
+            errors[tp] = KafkaError(ErrorCode.INVALID_REQUEST, message)
+    return errors
 
 
 def _known(offsets: Mapping[TopicPartition, int | KafkaError]) -> dict[TopicPartition, int]:

@@ -105,6 +105,10 @@ class Pair:
             if error.code is ErrorCode.UNSUPPORTED_FOR_MESSAGE_FORMAT:
                 return  # the records have no timestamps
             raise
+        if offset is None and await source.side.offset_at(source.tp, 0) is None:
+            # No record has a timestamp, so they age with their file. An anchor would be the
+            # segment's only timestamp, and later records would expire with it.
+            return
         if offset is None or offset >= source.extent.stable:
             self.anchor = now_ms
         elif offset > source.extent.start:
