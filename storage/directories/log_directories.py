@@ -39,6 +39,8 @@ _MAX_PREFERRED: Final = (
 )
 # Errors that indicate a failing disk. Other errors suggest a misconfiguration and stop startup.
 _DISK_FAILED: Final = frozenset({errno.EIO, errno.EROFS, errno.ENODEV, errno.ENXIO})
+# ext4 can answer reads of pages whose write-back has failed with EIO, even once the disk works.
+_REMOUNT_ADVICE: Final = "If the disk has recovered from an earlier failure, remount it or reboot"
 
 
 class DataLoss(Enum):
@@ -298,6 +300,8 @@ class LogDirectories:
         reason = os.strerror(error.errno) if error.errno else str(error)
         if error.filename is not None:  # that one file may be at fault, and not the disk
             reason += f": {error.filename}"
+        if directory.had_io_error and error.errno == errno.EIO:
+            reason += f". {_REMOUNT_ADVICE}"
         directory.offline = f"the log directory {directory.path} is offline: {reason}"
         log.error(
             "Log directory offline, its partitions now return KAFKA_STORAGE_ERROR: %s path=%s "

@@ -16,6 +16,7 @@ from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.fs import PAGE_SIZE
 from kavka.storage.log.bulk_flush import VOLUME_SYNC_MIN
 from kavka.storage.log.truncated_files import ranges_from
+from kavka.storage.manager import LogManager
 from tests.support.broker_process import until
 from tests.support.logs import append, new_manager, read_values, topic_config
 from tests.support.power_loss_fs import PowerLossFileSystem
@@ -310,6 +311,24 @@ def test_a_start_on_a_disk_that_still_fails_keeps_the_failure():
     machine.run(stop=True)
     assert machine.offline
     assert_recovers(machine, [OLD, NEW])
+
+
+@pytest.mark.parametrize("has_failed_before", [False, True])
+def test_a_start_that_cannot_read_advises_a_remount_after_a_failed_sync(
+    has_failed_before, monkeypatch
+):
+    def unreadable(*_):
+        raise OSError(errno.EIO, "Input/output error")
+
+    machine = Machine()
+    if has_failed_before:
+        machine.fail()
+    else:
+        machine.run(machine.write)
+    monkeypatch.setattr(LogManager, "_load", unreadable)
+    machine.run()
+    assert "Input/output error" in machine.offline
+    assert ("remount" in machine.offline) == has_failed_before
 
 
 @pytest.mark.parametrize("evidence", ["deleted boot id", "bus error", "mark of 0.11.0"])
