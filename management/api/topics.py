@@ -10,7 +10,6 @@ from kavka.client.admin import dry_runs
 from kavka.client.admin.capacity import rejecting_brokers
 from kavka.client.admin.configs import ConfigResource, alter_configs, describe_configs
 from kavka.client.admin.dead_letters import dead_letter_prefix
-from kavka.client.admin.purge import offsets_to_free_space, purge_topic
 from kavka.client.admin.topic_lists import replicates_synchronously
 from kavka.client.admin.topics import (
     NewTopic,
@@ -24,6 +23,7 @@ from kavka.client.admin.topics import (
 from kavka.client.diagnostics.health_checks import IsrTargets
 from kavka.client.errors import unwrap
 from kavka.client.internal_topics import Action, internal_topic_errors
+from kavka.client.purge import offsets_to_free_space, purge_topic
 from kavka.config.dead_letters import PREFIX
 from kavka.config.option import ConfigError
 from kavka.config.profiles import check_topic, profile_of

@@ -8,7 +8,7 @@ import pytest
 
 from kavka.management.web.messages import parse_time
 from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
-from tests.support.broker_process import BrokerProcess
+from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.cli import kavka, run
 from tests.support.wire import WireClient
 
@@ -191,16 +191,34 @@ def test_records_without_timestamps_do_not_count_as_old(
 ) -> None:
     topic = f"untimed-{text}"
     yesterday = int(time.time() * 1000) - 30 * HOUR_MS
+    timestamps = [[NO_TIMESTAMP], [yesterday, NO_TIMESTAMP], [NO_TIMESTAMP, yesterday], []]
     with WireClient(broker.port) as client:
-        client.create_topics(topic, partitions=3)  # the last one stays empty
-        for partition, timestamp in enumerate([NO_TIMESTAMP, yesterday]):
-            batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
-            client.produce(topic, batch, partition=partition)
+        client.create_topics(topic, partitions=len(timestamps))
+        for partition, each in enumerate(timestamps):
+            for timestamp in each:
+                batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
+                client.produce(topic, batch, partition=partition)
     done = kavka(broker, f"records delete {topic} --before-time {text} --execute")
-    untimed, old, empty = done.stdout.splitlines()
-    assert ("deleted: 1" if is_deleted else "have no timestamps") in untimed
-    assert "deleted: 1" in old
-    assert "deleted: 0" in empty
+    assert done.stdout.count("have no timestamps") == (0 if is_deleted else 2)
     assert done.returncode == (0 if is_deleted else 1)
-    starts = kavka(broker, f"records offsets {topic} --time earliest").stdout
-    assert f"{topic}:0:{int(is_deleted)}" in starts
+    starts = kavka(broker, f"records offsets {topic} --time earliest").stdout.split()
+    expected = [1, 2, 2, 0] if is_deleted else [0, 0, 2, 0]
+    assert [int(each.rpartition(":")[2]) for each in starts] == expected
+
+
+def test_a_user_who_may_not_read_cannot_delete_records_of_unknown_age(tmp_path: Path) -> None:
+    settings = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"}
+    settings["allow.everyone.if.no.acl.found"] = "true"
+    an_hour_ago = int(time.time() * 1000) - HOUR_MS
+    with running_broker(tmp_path / "data", settings) as broker:
+        with WireClient(broker.port) as client:
+            client.create_topics("t", partitions=2)
+            for partition, timestamp in enumerate([NO_TIMESTAMP, an_hour_ago]):
+                batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
+                client.produce("t", batch, partition=partition)
+        allow = "acls add --allow-principal User:ANONYMOUS --operation Delete --topic t"
+        kavka(broker, allow).check_returncode()
+        done = kavka(broker, "records delete t --before-time 5min --execute")
+    untimed, old = done.stdout.splitlines()
+    assert "have no timestamps" in untimed
+    assert "deleted: 1" in old

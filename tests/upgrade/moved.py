@@ -26,6 +26,7 @@ MOVED = {
     "kavka.cli.serving": "kavka.cli.machine.serving",
     "kavka.cli.supervisor": "kavka.cli.machine.supervisor",
     "kavka.cli.vocabulary": "kavka.cli.syntax.vocabulary",
+    "kavka.client.admin.purge": "kavka.client.purge",
     "kavka.protocol.machines": "kavka.placement.machines",
     "kavka.protocol.move_planner": "kavka.placement.move_planner",
     "kavka.replication.controller_inbox": "kavka.replication.inbox.controller_inbox",

@@ -1,13 +1,16 @@
 """Deletion of a topic's records: all of them, or those before an offset or a time."""
 
+import asyncio
 import time
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Final
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.offsets import Offset, delete_records, list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
+from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import error_for_code, unwrap
 from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.routing import send_to_leaders
@@ -39,8 +42,8 @@ async def purge_topic(
     """Delete the oldest records of a topic, or of one partition.
 
     The deletion ends at ``before_offset``, at the first record whose timestamp is ``before_time``
-    (Unix ms) or later, or else at the high watermark. A time in the past is an error for a
-    partition whose records have no timestamps.
+    (Unix ms) or later, or else at the high watermark. A time over ten seconds ago is an error for
+    a partition that it would empty, if the newest record there has no timestamp.
 
     Return the range of deleted offsets, or an error, for each partition. Raises KafkaError without
     deleting anything if the topic does not exist, is internal, or has ``cleanup.policy=compact``.
@@ -63,8 +66,12 @@ async def purge_topic(
         first_kept = await _offsets(cluster, _known(ends), before_time)
         ends |= {tp: offset for tp, offset in first_kept.items() if offset != _NO_OFFSET}
         if is_past:
-            emptied = [tp for tp, offset in first_kept.items() if offset == _NO_OFFSET]
-            ends |= await _of_unknown_age(cluster, [tp for tp in emptied if starts[tp] != ends[tp]])
+            emptied = {
+                tp: end
+                for tp, end in _known(ends).items()
+                if first_kept[tp] == _NO_OFFSET and end != starts[tp]
+            }
+            ends |= await _of_unknown_age(cluster, emptied)
     if before_offset is not None:
         ends |= {tp: _in_range(tp, before_offset, end) for tp, end in _known(ends).items()}
     if not dry_run:
@@ -138,23 +145,50 @@ async def _offsets(
 
 
 async def _of_unknown_age(
-    cluster: ClusterClient, tps: Iterable[TopicPartition]
+    cluster: ClusterClient, ends: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, KafkaError]:
-    """Return an error for each of the partitions in which no record is known to have a timestamp.
+    """Return an error for each partition whose record before its end has no timestamp.
 
-    A search by time finds none of their records, however recent they are.
+    A search by time does not find such a record, however recent it is.
     """
     message = tr(
-        "The records have no timestamps, so their age is unknown. Delete up to an offset, or "
-        "delete all of them"
+        "The newest records have no timestamps, so their age is unknown. Delete up to an offset, "
+        "or delete all of them"
     )
-    errors = {}
-    for tp, first_timed in (await _offsets(cluster, tps, 0)).items():
+    refusal = KafkaError(ErrorCode.INVALID_REQUEST, message)
+    is_timed = await _ends_with_timestamp(cluster, ends)
+    errors = {tp: refusal for tp in is_timed if not is_timed[tp]}
+    # A user who may not read the records can still learn whether any of them has a timestamp.
+    unread = [tp for tp in ends if tp not in is_timed]
+    for tp, first_timed in (await _offsets(cluster, unread, 0)).items():
         if isinstance(first_timed, KafkaError):
             errors[tp] = first_timed
         elif first_timed == _NO_OFFSET:
-            errors[tp] = KafkaError(ErrorCode.INVALID_REQUEST, message)
+            errors[tp] = refusal
     return errors
+
+
+async def _ends_with_timestamp(
+    cluster: ClusterClient, ends: Mapping[TopicPartition, int]
+) -> dict[TopicPartition, bool]:
+    """Return whether the record before each end has a timestamp, where that can be read."""
+    is_timed = {}
+    positions = {tp: end - 1 for tp, end in ends.items()}
+    while positions:  # a response may lack room for the batches of all partitions
+        unanswered = {}
+        for tp, fetched in (await fetch(cluster, positions, stops=ends)).items():
+            if isinstance(fetched, KafkaError):
+                continue
+            if fetched.next_offset == positions[tp]:
+                unanswered[tp] = positions[tp]
+            elif fetched.batches:  # a transaction marker is not among them
+                with suppress(KafkaError):  # a corrupt batch must not prevent its own deletion
+                    records, _ = await asyncio.to_thread(fetched.batches[0].records)
+                    is_timed[tp] = all(each.timestamp >= 0 for each in records)
+        if len(unanswered) == len(positions):
+            break
+        positions = unanswered
+    return is_timed
 
 
 def _known(offsets: Mapping[TopicPartition, int | KafkaError]) -> dict[TopicPartition, int]:
