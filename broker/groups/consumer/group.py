@@ -142,7 +142,7 @@ class ConsumerGroup:
             step.do(SetCurrent(after.member_id, current_of(after)))
         send_assignment = beat.is_full or after.assigned != member.assigned
         send_assignment |= member.member_id in self.unannounced
-        send_assignment |= member.member_id in self.unconfirmed  # its last response was an error
+        send_assignment |= member.member_id in self.unconfirmed  # it has missed a response
         reply = HeartbeatResult(
             after.member_id, after.epoch, after.assigned if send_assignment else None
         )

@@ -16,6 +16,7 @@ from kavka.config.topic import resolve
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import SHARE_GROUP_STATE_TOPIC, TopicPartition
 from kavka.runtime.clock import ManualClock
+from kavka.storage import memory_fs
 from kavka.storage.directories.capacity_guard import CapacityGuard
 from kavka.storage.encryption.keys import NO_KEYS
 from kavka.storage.fs import File, FileSystem
@@ -275,8 +276,9 @@ async def test_merges_delay_the_expiry_of_a_key_by_a_tenth_at_most() -> None:
 
 
 @in_loop
-async def test_emptied_segments_do_not_pile_up() -> None:
+async def test_emptied_segments_do_not_pile_up(monkeypatch) -> None:
     async with running(**HOURLY_ROLLS) as storage:
+        monkeypatch.setattr(memory_fs, "_now_ms", storage.clock.wall_ms)  # they age by their files
         table = Table(storage, retention_ms=9 * HOUR)  # no two hours may be merged
         await table.run(48, has_rare_keys=False)
         assert table.most_segments <= 6
