@@ -28,6 +28,8 @@ from kavka.runtime.texts import tr
 
 _NO_OFFSET: Final = -1  # from ListOffsets, if no record has the requested time or a later one
 _PRESENT_MS: Final = 10_000  # a caller's "now" can be this old, as it connects first
+_UNREADABLE: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE)
+"""The errors of a fetch that must not prevent a deletion."""
 
 
 async def purge_topic(
@@ -156,10 +158,16 @@ async def _of_unknown_age(
         "or delete all of them"
     )
     refusal = KafkaError(ErrorCode.INVALID_REQUEST, message)
-    is_timed = await _ends_with_timestamp(cluster, ends)
-    errors = {tp: refusal for tp in is_timed if not is_timed[tp]}
-    # A user who may not read the records can still learn whether any of them has a timestamp.
-    unread = [tp for tp in ends if tp not in is_timed]
+    errors = {}
+    unread = []
+    for tp, timestamp in (await _last_timestamps(cluster, ends)).items():
+        if isinstance(timestamp, KafkaError):
+            errors[tp] = timestamp
+        elif timestamp is None:
+            unread.append(tp)
+        elif timestamp < 0:
+            errors[tp] = refusal
+    # A search can still tell whether any record of such a partition has a timestamp.
     for tp, first_timed in (await _offsets(cluster, unread, 0)).items():
         if isinstance(first_timed, KafkaError):
             errors[tp] = first_timed
@@ -168,27 +176,27 @@ async def _of_unknown_age(
     return errors
 
 
-async def _ends_with_timestamp(
+async def _last_timestamps(
     cluster: ClusterClient, ends: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, bool]:
-    """Return whether the record before each end has a timestamp, where that can be read."""
-    is_timed = {}
+) -> dict[TopicPartition, int | KafkaError | None]:
+    """Return the timestamp of the record before each end, or None if there is none to read."""
+    timestamps: dict[TopicPartition, int | KafkaError | None] = dict.fromkeys(ends)
     positions = {tp: end - 1 for tp, end in ends.items()}
     while positions:  # a response may lack room for the batches of all partitions
         unanswered = {}
         for tp, fetched in (await fetch(cluster, positions, stops=ends)).items():
             if isinstance(fetched, KafkaError):
-                continue
-            if fetched.next_offset == positions[tp]:
+                timestamps[tp] = None if fetched.code in _UNREADABLE else fetched
+            elif fetched.next_offset == positions[tp]:
                 unanswered[tp] = positions[tp]
             elif fetched.batches:  # a transaction marker is not among them
-                with suppress(KafkaError):  # a corrupt batch must not prevent its own deletion
+                with suppress(KafkaError):  # it is corrupt
                     records, _ = await asyncio.to_thread(fetched.batches[0].records)
-                    is_timed[tp] = all(each.timestamp >= 0 for each in records)
-        if len(unanswered) == len(positions):
+                    timestamps[tp] = records[-1].timestamp if records else None
+        if len(unanswered) == len(positions):  # a broker sends at least one batch if it has any
             break
         positions = unanswered
-    return is_timed
+    return timestamps
 
 
 def _known(offsets: Mapping[TopicPartition, int | KafkaError]) -> dict[TopicPartition, int]:

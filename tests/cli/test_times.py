@@ -8,6 +8,7 @@ import pytest
 
 from kavka.management.web.messages import parse_time
 from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
+from kavka.testing import Kavka
 from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.cli import kavka, run
 from tests.support.wire import WireClient
@@ -222,3 +223,16 @@ def test_a_user_who_may_not_read_cannot_delete_records_of_unknown_age(tmp_path: 
     untimed, old = done.stdout.splitlines()
     assert "have no timestamps" in untimed
     assert "deleted: 1" in old
+
+
+def test_records_that_cannot_be_fetched_do_not_count_as_old() -> None:
+    with Kavka() as fixture:
+        address = fixture.bootstrap_servers
+        with WireClient(int(address.rpartition(":")[2])) as client:
+            client.create_topics("t")
+            for timestamp in int(time.time() * 1000) - HOUR_MS, NO_TIMESTAMP:
+                client.produce("t", build_batch([Record(0, timestamp, None, b"")], base_offset=0))
+        fixture.faults.on(api="Fetch").error("UNKNOWN_SERVER_ERROR").always()
+        done = run(*f"records delete t --before-time 5min --execute -b {address}".split())
+        assert done.returncode == 1
+        assert len(fixture.records("t")) == 2
