@@ -93,7 +93,7 @@ class BufferPool:
     def mark_complete(self, allocation: Allocation) -> None:
         """Record that a frame has fully arrived, and that a request handler keeps its buffer.
 
-        Call :meth:`discard` when the handler has finished with the buffer.
+        Call :meth:`release` or :meth:`discard` when the handler has finished with the buffer.
         """
         del self._incomplete[allocation]
         self._wake()

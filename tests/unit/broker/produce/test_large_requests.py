@@ -1,0 +1,163 @@
+"""The buffers of large Produce requests are reused, but never while their records are needed."""
+
+import random
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
+
+import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+
+from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.network.buffers import BufferPool
+from kavka.config.limits import RECEIVE_BUFFER_BYTES
+from kavka.protocol.messages.k00_produce import ProduceResponse
+from kavka.protocol.records.batch import Record, build_batch
+from kavka.testing import Kavka
+from tests.support.broker_process import wait_for
+from tests.support.wire import WireClient, produce_request
+
+RECORDS = 3000  # of one request; too many to check on the event loop
+COMPACTED = {"cleanup.policy": "compact"}
+SETTINGS = {"log.cleaner.enable": "false", "log.retention.ms": "-1"}
+
+
+class Buffers:
+    """The buffers that handlers have kept, and those of them that were released for reuse."""
+
+    def __init__(self):
+        self.kept = set()
+        self.reusable = set()
+        self.returned = set()
+
+
+@pytest.fixture
+def buffers(monkeypatch):
+    """Overwrite every released buffer at once, as the next request may do."""
+    seen = Buffers()
+    mark_complete, release, discard = (
+        BufferPool.mark_complete,
+        BufferPool.release,
+        BufferPool.discard,
+    )
+
+    def keeping(pool, allocation):
+        seen.kept.add(allocation)
+        mark_complete(pool, allocation)
+
+    def overwriting(pool, allocation):
+        allocation.buffer[: allocation.size] = b"\xa5" * allocation.size
+        if allocation in seen.kept:
+            seen.reusable.add(allocation)
+        release(pool, allocation)
+
+    def returning(pool, allocation):
+        discard(pool, allocation)
+        seen.returned.add(allocation)
+
+    monkeypatch.setattr(BufferPool, "mark_complete", keeping)
+    monkeypatch.setattr(BufferPool, "release", overwriting)
+    monkeypatch.setattr(BufferPool, "discard", returning)
+    return seen
+
+
+def values_of(seed):
+    rng = random.Random(seed)
+    return [rng.randbytes(100) for _ in range(RECORDS)]
+
+
+def large_request(topic, seed, acks=-1):
+    records = [Record(at, 1, b"key", value) for at, value in enumerate(values_of(seed))]
+    batch = build_batch(records, base_offset=0)
+    assert len(batch) > RECEIVE_BUFFER_BYTES
+    return produce_request(topic, batch, acks=acks)
+
+
+def read(connection, topic):
+    settings = {"group.id": "reader", "check.crcs": True, "enable.partition.eof": True}
+    with closing(Consumer(connection | settings | {"fetch.wait.max.ms": 10})) as consumer:
+        consumer.assign([TopicPartition(topic, 0, OFFSET_BEGINNING)])
+        values = []
+        while not (message := consumer.poll(120)).error():
+            values.append(message.value())
+        assert message.error().name() == "_PARTITION_EOF"
+        return values
+
+
+@pytest.mark.parametrize("security", ["PLAINTEXT", "SSL"])
+@pytest.mark.parametrize("is_transactional", [False, True])
+@pytest.mark.parametrize(
+    "configs",
+    [COMPACTED, {"compression.type": "gzip"}, COMPACTED | {"flush.messages": "1"}],
+    ids=["parsed", "recompressed", "synced"],
+)
+def test_concurrent_producers_keep_their_records(buffers, configs, is_transactional, security):
+    def write(topic):
+        settings = {"linger.ms": 60_000, "batch.num.messages": RECORDS, "enable.idempotence": True}
+        if is_transactional:
+            settings |= {"transactional.id": topic, "transaction.timeout.ms": 300_000}
+        producer = Producer(connection | settings)
+        producer.list_topics(topic, 60)
+        if is_transactional:
+            producer.init_transactions(60)
+        for seed in range(3):
+            if is_transactional:
+                producer.begin_transaction()
+            for value in values_of(f"{topic} {seed}"):
+                producer.produce(topic, value, b"key", partition=0)
+            if is_transactional:
+                producer.commit_transaction(120)
+        assert producer.flush(120) == 0
+
+    with Kavka(settings=SETTINGS, security=security) as kavka, ThreadPoolExecutor(2) as pool:
+        connection = {"bootstrap.servers": kavka.bootstrap_servers}
+        if security == "SSL":
+            connection |= {"security.protocol": "SSL", "ssl.ca.location": str(kavka.ca_file)}
+        for topic in "ab":
+            kavka.create_topic(topic, config=configs)
+        list(pool.map(write, "ab"))
+        for topic in "ab":
+            expected = [value for seed in range(3) for value in values_of(f"{topic} {seed}")]
+            assert read(connection, topic) == expected
+    assert buffers.reusable
+
+
+@pytest.fixture
+def broker():
+    with EmbeddedBroker(SETTINGS) as broker:
+        with connect(broker) as client:
+            client.create_topics("t", **COMPACTED)
+        yield broker
+
+
+def connect(broker):
+    return WireClient(int(broker.bootstrap.rpartition(":")[2]))
+
+
+def on_loop(broker, action):
+    done = Future()
+    broker.parts.loop.call_soon_threadsafe(lambda: done.set_result(action()))
+    done.result(60)
+
+
+def test_requests_that_are_held_during_a_start_keep_their_records(buffers, broker):
+    on_loop(broker, broker.parts.dispatcher.hold_clients)
+    with connect(broker) as client, ThreadPoolExecutor(1) as pool:
+        sent = pool.submit(lambda: [client.send(large_request("t", seed), 7) for seed in range(3)])
+        wait_for("the first request", lambda: buffers.kept)
+        on_loop(broker, broker.parts.dispatcher.release_clients)
+        for _ in sent.result(60):
+            client.receive(ProduceResponse, 7)
+    expected = [value for seed in range(3) for value in values_of(seed)]
+    assert read({"bootstrap.servers": broker.bootstrap}, "t") == expected
+    assert buffers.reusable == buffers.kept
+
+
+@pytest.mark.parametrize("acks", [0, -1])
+def test_clients_that_hang_up_leave_whole_records(buffers, broker, acks):
+    for seed in range(10):
+        with connect(broker) as client:
+            client.send(large_request("t", seed, acks), 7)
+            wait_for("the request", lambda count=seed: len(buffers.kept) > count)
+    wait_for("the buffers", lambda: buffers.kept <= buffers.returned)
+    stored = read({"bootstrap.servers": broker.bootstrap}, "t")
+    assert sorted(stored) == sorted(value for seed in range(10) for value in values_of(seed))
