@@ -442,6 +442,40 @@ def test_check_records_agrees_with_iter_records(items: list[Record]) -> None:
     assert list(iter_records(data, 0, header, 1 << 20)) == items
 
 
+@pytest.mark.parametrize("sizes", [range(140), range(8150, 8210), range(16370, 16400)])
+@pytest.mark.parametrize("field", ["key", "value", "header key", "header value"])
+def test_fields_of_every_size_around_a_longer_varint_are_accepted(field: str, sizes: range) -> None:
+    def record(offset: int, size: int) -> Record:
+        fields = dict.fromkeys(["key", "value", "header value"]) | {"header key": b""}
+        fields[field] = b"x" * size
+        header = fields["header key"].decode(), fields["header value"]
+        return Record(offset, NOW, fields["key"], fields["value"], (header,))
+
+    data = build_batch([record(*each) for each in enumerate(sizes)], base_offset=0)
+    assert check_records(data[61:], read_header(data), rules(), NOW) == (NOW, True)
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ("03 01 00", "a key has a negative size"),
+        ("8101 01 00", "a key has a negative size"),
+        ("00 03 00", "a value has a negative size"),
+        ("00 8101 00", "a value has a negative size"),
+        ("00 01 02 01 01", "a header has no key"),
+        ("00 01 02 00 03", "a header value has a negative size"),
+        ("00 01 04 00 00", "invalid header count"),
+        ("01 00 00", "without key"),
+        ("8100 00 00", "without key"),  # null, in a longer varint than necessary
+    ],
+)
+def test_each_invalid_size_is_named(fields: str, message: str) -> None:
+    body = bytes(3) + bytes.fromhex(fields)
+    header = read_header(build_batch(records(1), base_offset=0))
+    with pytest.raises(KafkaError, match=message):
+        check_records(bytes([2 * len(body)]) + body, header, rules(compacted=True), NOW)
+
+
 @pytest.mark.parametrize("timestamp", [-(2**63), 2**63 - 1])
 def test_every_timestamp_is_accepted_without_bounds(timestamp: int) -> None:
     data = build_batch([Record(0, timestamp, None, None)], base_offset=0)
