@@ -156,6 +156,7 @@ HeaderFields: TypeAlias = tuple[int, int, int, int, int, int, int, int, int, int
 BASE_OFFSET: Final = 0  # indexes into HeaderFields
 ATTRIBUTES: Final = 5
 LAST_OFFSET_DELTA: Final = 6
+MAX_TIMESTAMP: Final = 8
 RECORDS_COUNT: Final = 12
 
 header_fields: Final = _HEADER.unpack_from

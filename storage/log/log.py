@@ -456,6 +456,17 @@ class Log:
             with self.health.during("index an aborted transaction of", fatal=True):
                 segment.txn_index.append(completed)  # fatal: the marker is already in the log
 
+    def prepare_append(self, header: BatchHeader) -> None:
+        """Roll now if the leader's append of this batch would. Raises KafkaError.
+
+        An empty segment never rolls, so a batch that is then refused causes only one roll.
+        """
+        self.health.require_online()
+        if header.size <= self.config.segment_bytes:  # or else the append refuses it
+            first = self.log_end_offset
+            last = first + header.last_offset_delta
+            self._segment_for(header.size, first, last, header.max_timestamp)
+
     def _segment_for(self, size: int, first: int, last: int, timestamp: int) -> Segment:
         """Return the segment for an append of ``size`` bytes, rolling a new one if necessary."""
         files = self.files

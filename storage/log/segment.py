@@ -372,6 +372,11 @@ class Segment(SegmentReader):
             self._first_timestamp = first.max_timestamp
         return self._first_timestamp
 
+    @property
+    def begins_without_timestamp(self) -> bool:
+        """Whether the first batch is known to have no timestamp. This reads nothing."""
+        return self._first_timestamp is not None and self._first_timestamp < 0
+
     def has_room(self, size: int, last_offset: int, bytes_limit: int) -> bool:
         """Return whether an append fits the size limit, the indexes and their relative offsets."""
         return (
