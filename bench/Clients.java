@@ -38,6 +38,10 @@ import org.apache.kafka.streams.state.KeyValueStore;
 public class Clients {
     static final int KEYS = 10_000;
     static final int VALUES = 997; // enough that a batch rarely has one twice
+    static final int KEY_SUFFIX_MAX = 30;
+    static final int RECORDS_PER_HEADERS = 4; // among varied records
+    static final byte[] TRACE_ID = new byte[16];
+    static final byte[] EVENT_TYPE = "updated".getBytes();
     static final long TICK_NANOS = 500_000;
     static final long DRAIN_NANOS = 60_000_000_000L;
 
@@ -96,6 +100,7 @@ public class Clients {
         final String topic;
         final String consumedTopic;
         final int rate;
+        final boolean varied;
         final long transactionNanos; // 0 without transactions
         final byte[][] values = new byte[VALUES][];
         final byte[][] keys = new byte[KEYS][];
@@ -121,15 +126,18 @@ public class Clients {
             transactionNanos = Long.parseLong(load.getProperty("transaction.ms", "0")) * 1_000_000;
             rate = Integer.parseInt(load.getProperty("rate"));
             int size = Integer.parseInt(load.getProperty("size"));
+            varied = Boolean.parseBoolean(load.getProperty("varied"));
             var random = new Random(1);
             for (int number = 0; number < VALUES; number++) {
-                var noise = new byte[size / 2];
+                int length = varied ? random.nextInt(size / 5, size * 9 / 5 + 1) : size;
+                var noise = new byte[length / 2];
                 random.nextBytes(noise);
-                values[number] = Arrays.copyOf(noise, size); // compresses to about a half
+                values[number] = Arrays.copyOf(noise, length); // compresses to about a half
             }
             if (Boolean.parseBoolean(load.getProperty("keyed"))) {
                 for (int number = 0; number < KEYS; number++) {
-                    keys[number] = ("key-" + number).getBytes();
+                    String suffix = varied ? "-".repeat(random.nextInt(KEY_SUFFIX_MAX + 1)) : "";
+                    keys[number] = ("key-" + number + suffix).getBytes();
                 }
             }
             var serializer = new ByteArraySerializer();
@@ -233,6 +241,9 @@ public class Clients {
             // The producer copies the value before send() returns.
             ByteBuffer.wrap(value).putLong(due).putInt(next);
             var record = new ProducerRecord<>(topic, partition, keys[next++ % KEYS], value);
+            if (varied && next % RECORDS_PER_HEADERS == 0) {
+                record.headers().add("trace-id", TRACE_ID).add("type", EVENT_TYPE);
+            }
             producer.send(record, (metadata, error) -> {
                 if (error != null) {
                     fail(error);

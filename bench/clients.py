@@ -41,6 +41,7 @@ class Load(NamedTuple):
     producer: Mapping[str, str] = {}
     producers: int = 1  # they take turns; several only with Java, and without transactions
     transaction_ms: int = 0  # how often the producer commits a transaction; 0 for no transactions
+    varied: bool = False  # keys and values vary in size, and some records have headers; only Java
     streamed: bool = False  # the records reach the consumer through a Kafka Streams application
 
     @property
@@ -146,6 +147,7 @@ class JavaSession:
                 "size": load.size,
                 "rate": load.rate,
                 "keyed": load.keyed,
+                "varied": load.varied,
                 "producers": load.producers,
             },
             "producer": {**connection, **load.producer},

@@ -55,7 +55,7 @@ ROWS: Final = {
     "compacted": Workload(
         "Compacted, lz4, 12 partitions, 200 B, 20,000/s",
         "java",
-        _FEW._replace(producer={"compression.type": "lz4"}),
+        _FEW._replace(producer={"compression.type": "lz4"}, varied=True),
         topic_config=_COMPACTED,
     ),
     "synced": Workload(
@@ -71,7 +71,10 @@ ROWS: Final = {
     ),
     "flat-out": Workload("Java, 12 partitions, 200 B, flat out", "java", Load(12, 200)),
     "compacted-flat-out": Workload(
-        "Compacted, 48 partitions, 100 B, flat out", "java", _SMALL, topic_config=_COMPACTED
+        "Compacted, 48 partitions, 100 B, flat out",
+        "java",
+        _SMALL._replace(varied=True),
+        topic_config=_COMPACTED,
     ),
     "synced-flat-out": Workload(
         "Synchronous flush, 48 partitions, 1 producer, flat out",
