@@ -161,3 +161,16 @@ def test_clients_that_hang_up_leave_whole_records(buffers, broker, acks):
     wait_for("the buffers", lambda: buffers.kept <= buffers.returned)
     stored = read({"bootstrap.servers": broker.bootstrap}, "t")
     assert sorted(stored) == sorted(value for seed in range(10) for value in values_of(seed))
+
+
+def test_a_client_that_hangs_up_on_a_delayed_response_leaves_whole_records(buffers):
+    """With a fault, the hang-up ends the request at once, while its records are still checked."""
+    with Kavka(settings=SETTINGS) as kavka:
+        kavka.create_topic("t", config={"compression.type": "gzip"})
+        kavka.faults.on(api="Produce").delay(600).always()
+        for seed in range(10):
+            with WireClient(int(kavka.bootstrap_servers.rpartition(":")[2])) as client:
+                client.send(large_request("t", seed), 7)
+        wait_for("the records", lambda: len(kavka.records("t")) == 10 * RECORDS)
+        stored = [record.value for record in kavka.records("t")]
+    assert sorted(stored) == sorted(value for seed in range(10) for value in values_of(seed))
