@@ -1,7 +1,8 @@
 """A request that makes many partitions roll does so in time slices, and changes no result."""
 
 import time
-from itertools import count
+from itertools import count, groupby
+from unittest.mock import Mock
 
 import pytest
 
@@ -97,7 +98,8 @@ def test_other_work_runs_between_the_rolls(broker, new_topic, configs, monkeypat
     monkeypatch.setattr(Log, "roll", noting)
     monkeypatch.setattr(time_slicing, "SLICE_SECONDS", 0)
     assert topic.write(NOW) == {(ErrorCode.NONE, 2)}
-    assert events == ["roll", "other work"] * PARTITIONS
+    assert max(len([*run]) for event, run in groupby(events) if event == "roll") == 10
+    assert events[-20:] == ["roll", "other work"] * 10
     assert topic.base_offsets() == {(0, 2)}
 
 
@@ -123,18 +125,23 @@ def test_a_refused_write_rolls_only_once(new_topic):
 def test_requests_that_roll_nothing_are_not_deferred(new_topic, deferrals, first, later):
     topic = new_topic()
     topic.write(first)
-    topic.write(later)
-    deferrals.clear()
     for _ in range(3):
         topic.write(later)
     assert not deferrals
+
+
+def test_a_segment_without_a_first_timestamp_is_checked_once_per_append(new_topic, monkeypatch):
+    topic = new_topic()
+    topic.write(NO_TIMESTAMP)
+    monkeypatch.setattr(Log, "roll_for", Mock())
+    assert topic.write(NOW) == {(ErrorCode.NONE, 1)}
+    Log.roll_for.assert_not_called()
 
 
 def test_a_few_rolls_are_not_deferred(new_topic, deferrals):
     topic = new_topic()
     for _ in range(2):
         topic.write(NOW - 5 * HOUR_MS)
-    deferrals.clear()
     assert topic.write(NOW, partitions=10) == {(ErrorCode.NONE, 2)}
     assert not deferrals
     assert topic.base_offsets() == {(0,), (0, 2)}
