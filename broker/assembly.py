@@ -6,7 +6,7 @@ cluster needs are in ``broker/cluster``. The steps whose order protects data are
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -22,7 +22,7 @@ from kavka.broker.security.tls.reloader import TlsReloader
 from kavka.broker.startup import Startup, store_directory
 from kavka.broker.topic_configs import TopicConfigs
 from kavka.protocol.schema import ZERO_UUID
-from kavka.protocol.topics import GROUP_METADATA_TOPIC
+from kavka.protocol.topics import GROUP_METADATA_TOPIC, TopicPartition
 from kavka.replication.controller.channels import BrokerChannel, LocalChannel
 from kavka.replication.controller.controller import Controller
 from kavka.replication.controller.override_store import OverrideStore
@@ -382,6 +382,9 @@ class Assembly:
                 return LoopbackChannel(inbox)
             return peers.open_channel(broker_id, registered)
 
+        def obstacle(topic_partition: TopicPartition, replicas: Sequence[int]) -> str | None:
+            return logs.directories.obstacle(topic_partition) if node_id in replicas else None
+
         controller = Controller(
             node_id=node_id,
             store=store,
@@ -394,6 +397,7 @@ class Assembly:
             id_on_disk=partial(_topic_id_on_disk, logs),
             ignore_case=logs.directories.ignore_case(),
             remembers_deleted_epochs=self.world.remembers_deleted_epochs,
+            obstacle=obstacle,
         )
         self._teardown.push_async_callback(controller.stop)
         return controller

@@ -1,4 +1,4 @@
-# ruff: noqa: PTH103, PTH105, PTH108, PTH102, PTH112, PTH106, PTH116, PTH208
+# ruff: noqa: PTH103, PTH105, PTH108, PTH102, PTH112, PTH114, PTH106, PTH116, PTH208
 """The file system abstraction that all disk access goes through.
 
 Storage code receives a :class:`FileSystem` and never calls the file functions of ``os`` directly.
@@ -377,21 +377,27 @@ class FileSystem:
         os.rmdir(path)
 
     def remove_tree(self, path: str) -> None:
-        """Remove a directory tree if it exists. *May block long.*"""
+        """Remove a file or tree if it exists, without following links. *May block long.*"""
+        if self.is_link(path):
+            self.unlink(path, missing_ok=True)
+            return
+        entry = self.stat(path)
+        if entry is None:
+            return
+        if not entry.is_dir:
+            self.unlink(path, missing_ok=True)
+            return
         try:
             names = self.listdir(path)
         except FileNotFoundError:
             return
         for name in names:
-            child = os.path.join(path, name)
-            entry = self.stat(child)
-            if entry is None:
-                continue
-            if entry.is_dir:
-                self.remove_tree(child)
-            else:
-                self.unlink(child, missing_ok=True)
+            self.remove_tree(os.path.join(path, name))
         self.rmdir(path)
+
+    def is_link(self, path: str) -> bool:
+        """Return whether ``path`` is a symbolic link."""
+        return os.path.islink(path)
 
     def exists(self, path: str) -> bool:
         """Return whether a file or directory exists at ``path``."""

@@ -143,7 +143,7 @@ class LogManager:
         """Load all logs in threads, then start the background tasks.
 
         ``topic_config`` returns a topic's configuration, or the broker defaults for a deleted
-        topic. ``topic_ids`` decides between two logs of one partition.
+        topic. ``topic_ids`` has the existing topics, and decides between two logs of one partition.
 
         On failure, unlocks the directories and raises LogDirectoryError, ConfigError, or
         PermissionError if a file belongs to another user.
@@ -174,7 +174,7 @@ class LogManager:
         for directory in self.directories.online():
             try:
                 directory.read_checkpoints()
-                live, to_delete, unused = directory.scan()
+                live, to_delete, unused = directory.scan(topic_ids)
             except PermissionError:
                 raise
             except OSError as error:

@@ -236,6 +236,9 @@ class MemoryFileSystem(FileSystem):
             del self._directories[path]
             del self._parent_entries(path)[posixpath.basename(path)]
 
+    def is_link(self, path: str) -> bool:
+        return False
+
     def stat(self, path: str) -> FileStat | None:
         path = _plain(path)
         with self._lock:

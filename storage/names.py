@@ -102,4 +102,12 @@ def parse_directory(name: str) -> DirectoryName | None:
     topic, dash, partition = name.rpartition("-")
     if not dash or not topic or not (partition.isascii() and partition.isdigit()):
         return None
+    if partition != str(int(partition)):  # a date, such as backup-2024-01
+        return None
     return DirectoryName(TopicPartition(topic, int(partition)), kind)
+
+
+def kind_of(name: str) -> str | None:
+    """Return the ``kind`` of a partition directory's name, or None for any other name."""
+    found = parse_directory(name)
+    return None if found is None else found.kind

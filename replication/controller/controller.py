@@ -36,7 +36,12 @@ from kavka.replication.controller.operations import (
 )
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.partition_cap import PartitionCap
-from kavka.replication.controller.topic_admin import PlannedTopic, TopicAdmin, too_many_partitions
+from kavka.replication.controller.topic_admin import (
+    Obstacle,
+    PlannedTopic,
+    TopicAdmin,
+    too_many_partitions,
+)
 from kavka.replication.membership import known_brokers
 from kavka.replication.metadata import MetadataCache, is_same_topic
 from kavka.replication.store.base import (
@@ -89,6 +94,7 @@ class Controller:
         id_on_disk: Callable[[str], bytes | None] = lambda topic: None,
         ignore_case: bool = False,
         remembers_deleted_epochs: bool = True,
+        obstacle: Obstacle = lambda topic_partition, replicas: None,
     ) -> None:
         """Create the controller.
 
@@ -106,7 +112,7 @@ class Controller:
         self._open_channel = open_channel
         self._id_on_disk = id_on_disk
         self._remembers_deleted_epochs = remembers_deleted_epochs
-        self._admin = TopicAdmin(store, metadata, config, random, ignore_case)
+        self._admin = TopicAdmin(store, metadata, config, random, ignore_case, obstacle)
         self._active: ActiveController | None = None
         self._handlers: EventHandlers | None = None
         self._events = EventQueue()

@@ -6,7 +6,7 @@ their order follow Kafka 4's ``ReplicationControlManager``.
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, cycle
 from random import Random
@@ -17,7 +17,7 @@ from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX, STORE_CHILDREN_MAX
 from kavka.config.option import ConfigError
 from kavka.config.topic import enables_encryption, validate
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import collision_name, require_topic_name
+from kavka.protocol.topics import TopicPartition, collision_name, require_topic_name
 from kavka.replication import znodes
 from kavka.replication.assignment import (
     CandidateBroker,
@@ -119,6 +119,10 @@ def too_many_partitions() -> KafkaError:
     )
 
 
+Obstacle = Callable[[TopicPartition, Sequence[int]], str | None]
+"""A function that says why a new partition's replicas cannot create its directory, if it knows."""
+
+
 class TopicAdmin:
     """The validator of requests to create, extend and delete topics.
 
@@ -132,6 +136,7 @@ class TopicAdmin:
         config: BrokerConfig,
         random: Random,
         ignore_case: bool = False,
+        obstacle: Obstacle = lambda topic_partition, replicas: None,
     ) -> None:
         """Create the topic admin.
 
@@ -139,6 +144,7 @@ class TopicAdmin:
         in case. On a case-insensitive file system, the two topics would share their directories.
         """
         self._ignore_case = ignore_case
+        self._obstacle = obstacle
         self._store = SessionRetryingStore(store)
         self._metadata = metadata
         self._config = config
@@ -197,6 +203,7 @@ class TopicAdmin:
         if missing_keys is not None and enables_encryption(topic.configs, {}):
             raise KafkaError(ErrorCode.INVALID_CONFIG, missing_keys)
         assignment = self._assignment(topic, brokers)
+        self._check_directories(topic.name, assignment)
         configs = {name: value for name, value in topic.configs.items() if value is not None}
         return PlannedTopic(
             topic.name,
@@ -270,6 +277,11 @@ class TopicAdmin:
                 f"Topic '{name}' collides with existing topics: {other} (the file system of "
                 "log.dirs ignores case)",
             )
+
+    def _check_directories(self, name: str, assignment: Mapping[int, Sequence[int]]) -> None:
+        for index, replicas in assignment.items():
+            if (message := self._obstacle(TopicPartition(name, index), replicas)) is not None:
+                raise KafkaError(ErrorCode.INVALID_TOPIC_EXCEPTION, message)
 
     def _same_but_for_case(self, name: str) -> str | None:
         lowered = name.lower()
@@ -378,6 +390,7 @@ class TopicAdmin:
     ) -> None:
         topic, version = await self._read_topic(request.topic)
         added = self._added(request, topic, brokers)
+        self._check_directories(request.topic, added)
         reservation = self.partition_cap.reserve(request.topic, request.total)
         try:
             if validate_only:

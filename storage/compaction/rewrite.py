@@ -69,6 +69,7 @@ from kavka.storage.compaction.record_filter import (
 from kavka.storage.compaction.transactions import CleanedTransactions
 from kavka.storage.encryption.batches import FRONT_SIZE, decrypt, key_id_of, whole_batches
 from kavka.storage.fs import FileSystem
+from kavka.storage.log.own_files import is_own_file
 from kavka.storage.log.txn_index import AbortedTxn, decode_entries
 from kavka.storage.names import (
     CLEANED_SUFFIX,
@@ -101,7 +102,7 @@ def remove_cleaned(fs: FileSystem, directory: str) -> None:
     except FileNotFoundError:
         return
     for name in names:
-        if name.endswith(CLEANED_SUFFIX):
+        if name.endswith(CLEANED_SUFFIX) and is_own_file(name):
             fs.unlink(os.path.join(directory, name), missing_ok=True)
 
 

@@ -22,6 +22,7 @@ from kavka.storage.directories.capacity import (
 from kavka.storage.directories.log_directories import DirectoryLogManager
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.log import Log
+from kavka.storage.names import kind_of
 
 TRIMMED: Final = ".kavka_trimmed"
 """The file in a log directory that holds the time at which ``time_base`` last deleted records."""
@@ -109,7 +110,7 @@ def _disk_usage(usage: Usage, rules: CapacityRules, was_trimmed: bool) -> DiskUs
 
 def _removable(fs: FileSystem, path: str) -> int:
     """Return the size of the deleted replicas that wait for ``file.delete.delay.ms``."""
-    deleted = [os.path.join(path, name) for name in fs.listdir(path) if name.endswith("-delete")]
+    deleted = [os.path.join(path, name) for name in fs.listdir(path) if kind_of(name) == "delete"]
     size = 0
     for directory in deleted:
         for name in fs.listdir(directory):

@@ -251,7 +251,7 @@ class LogDirectories:
         The choice is the directory that was set with :meth:`prefer`, or else the directory with the
         fewest partitions. Raises KafkaError KAFKA_STORAGE_ERROR if ``is_new`` is false and any
         directory is offline, because the partition's log may already exist in the offline
-        directory.
+        directory, and if a user's file or folder has the partition's name in every directory.
         """
         usable = list(self.online())
         if not usable:
@@ -262,6 +262,9 @@ class LogDirectories:
                 f"the log of {topic_partition} was not found, and may be in an offline log "
                 "directory",
             )
+        if (obstacle := self.obstacle(topic_partition)) is not None:
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, obstacle)
+        usable = [each for each in usable if each.obstacle(topic_partition) is None]
         preferred = self._preferred.pop(topic_partition, None)
         fewest = min(usable, key=lambda each: each.partition_count)
         chosen = next((each for each in usable if each.path == preferred), fewest)
@@ -272,6 +275,15 @@ class LogDirectories:
                 f"names in {chosen.path} are case-insensitive",
             )
         return chosen
+
+    def obstacle(self, topic_partition: TopicPartition) -> str | None:
+        """Return an error message if the user's files leave no directory for a partition."""
+        message = None
+        for directory in self.online():
+            message = directory.obstacle(topic_partition)
+            if message is None:
+                break
+        return message
 
     def ignore_case(self) -> bool:
         """Return whether any directory is on a case-insensitive file system."""

@@ -122,7 +122,8 @@ class LogDirMover:
         Raises KafkaError:
 
         * LOG_DIR_NOT_FOUND if ``path`` is not in log.dirs.
-        * KAFKA_STORAGE_ERROR if the source or target directory is offline.
+        * KAFKA_STORAGE_ERROR if the source or target directory is offline, or a user's file or
+          folder has the partition's name in ``path``.
         * INVALID_TOPIC_EXCEPTION if the name of the future log's directory would be too long.
         * REPLICA_NOT_AVAILABLE if the partition does not exist yet. In this case ``path`` is
           remembered, and is used when the partition is created.
@@ -139,6 +140,8 @@ class LogDirMover:
         if current is None:
             directories.prefer(topic_partition, path)
             raise KafkaError(ErrorCode.REPLICA_NOT_AVAILABLE)
+        if (obstacle := target.obstacle(topic_partition)) is not None:
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, obstacle)
         running = self._moves.get(topic_partition)
         if running is not None and running.target is target:
             return

@@ -22,11 +22,11 @@ from kavka.storage.inspect.check_partition import PartitionCheck
 from kavka.storage.inspect.findings import CheckReport, Finding
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.stored_log import StoredLog
+from kavka.storage.log.own_files import LOST_AND_FOUND, is_foreign
 from kavka.storage.log.topic_id import PARTITION_METADATA, ZERO_TOPIC_ID, read_topic_id
 from kavka.storage.names import DirectoryName, parse_directory, parse_segment_file
 
 _CANNOT_LOCK: Final = frozenset({errno.EROFS, errno.EACCES, errno.EPERM})
-_OWN_DIRECTORIES: Final = frozenset({"lost+found"})
 
 
 class CheckError(Exception):
@@ -104,7 +104,7 @@ class _DirectoryCheck:
         starts = self._offsets(checkpoints.LOG_START_OFFSETS)
         high_watermarks = self._offsets(checkpoints.HIGH_WATERMARKS)
         cleaned = self._offsets(checkpoints.CLEANER_OFFSETS)
-        partitions = self._partitions()
+        partitions = self._partitions(recovery_points, high_watermarks)
         if not self._clean and partitions:
             self.report.note(
                 meta.CLEAN_SHUTDOWN,
@@ -192,18 +192,25 @@ class _DirectoryCheck:
 
     # -- partitions ---------------------------------------------------------------------------
 
-    def _partitions(self) -> list[tuple[str, DirectoryName]]:
-        """Return the partition directories, except stray ones and those pending deletion."""
+    def _partitions(self, *ends: dict[TopicPartition, int]) -> list[tuple[str, DirectoryName]]:
+        """Return the partition directories, except stray ones and those pending deletion.
+
+        ``ends`` are checkpoints, which reveal a partition that has lost all its files.
+        """
         partitions = []
         for name in self._fs.listdir(self._path):
             stat = self._fs.stat(os.path.join(self._path, name))
-            if stat is None or not stat.is_dir or name in _OWN_DIRECTORIES or name[0] == ".":
+            if stat is None or not stat.is_dir or name == LOST_AND_FOUND or name[0] == ".":
                 continue
             found = parse_directory(name)
             if found is None:
                 self.report.note(name, None, "the directory is not named like a partition")
             elif not found.kind:
-                partitions.append((name, found))
+                had_records = any(each.get(found.topic_partition) for each in ends)
+                if had_records or not is_foreign(self._fs, os.path.join(self._path, name)):
+                    partitions.append((name, found))
+                else:
+                    self.report.note(name, None, "the directory has no file of a partition")
         return partitions
 
     def _check_topic_id(self, name: str, topic: str) -> None:

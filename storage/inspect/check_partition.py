@@ -17,6 +17,7 @@ from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.integrity.verdict import Verdict
 from kavka.storage.loading.stored_log import Judged, StoredLog
 from kavka.storage.log.epochs import LeaderEpochCache
+from kavka.storage.log.own_files import is_own_file
 from kavka.storage.log.segment import Segment
 from kavka.storage.names import (
     INDEX_SUFFIXES,
@@ -56,7 +57,7 @@ class PartitionCheck:
         """Run all checks, and return the log end offset. Raises OSError."""
         report, log = self._report, self._log
         report.partitions += 1
-        if any(name.endswith(SWAP_SUFFIX) for name in log.names):
+        if any(name.endswith(SWAP_SUFFIX) and is_own_file(name) for name in log.names):
             report.note(
                 self._name, None, "a compaction was interrupted; the next startup completes it"
             )

@@ -9,6 +9,7 @@ from kavka.storage.encryption.keys import Keyring
 from kavka.storage.fs import TEMPORARY_SUFFIX, FileSystem
 from kavka.storage.loading.witnesses import is_half_deleted
 from kavka.storage.log.notes import current_notes
+from kavka.storage.log.own_files import is_own_file
 from kavka.storage.log.segment import Segment
 from kavka.storage.log.segments import Segments
 from kavka.storage.names import (
@@ -79,7 +80,7 @@ class PartitionFiles:
     def clear_leftovers(self) -> list[int]:
         """Remove temporary files, and return the base offsets of the valid ``.log.swap`` files."""
         temporary = {name for name in self.names if name.endswith(_LEFTOVER_SUFFIXES)}
-        leftovers = sorted(temporary - current_notes(temporary))
+        leftovers = sorted(filter(is_own_file, temporary - current_notes(temporary)))
         if not leftovers:
             return []
         self._finish_deletions(leftovers)

@@ -14,6 +14,7 @@ from kavka.runtime.loggers import get_logger
 from kavka.runtime.thread_pool import Workers
 from kavka.storage.fs import FileSystem, is_transient
 from kavka.storage.log.log import SegmentDeletion
+from kavka.storage.log.own_files import remove_partition
 
 log = get_logger("kavka.storage.upkeep.removal")
 
@@ -49,8 +50,8 @@ class FileRemover:
             )
 
     def remove_directory(self, path: str, delay: float) -> None:
-        """Remove a directory tree after ``delay`` seconds."""
-        self._later(delay, path, lambda: self._fs.remove_tree(path), path)
+        """Remove a partition's directory after ``delay`` seconds."""
+        self._later(delay, path, lambda: remove_partition(self._fs, path), path)
 
     def cancel(self) -> None:
         """Cancel the pending deletions, leaving them to the next startup."""

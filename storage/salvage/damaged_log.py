@@ -13,6 +13,7 @@ from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.integrity.verdict import Evidence
 from kavka.storage.loading.stored_log import StoredLog
+from kavka.storage.log.own_files import is_own_file
 from kavka.storage.log.segment import Segment
 from kavka.storage.names import (
     LOG_SUFFIX,
@@ -55,7 +56,8 @@ class DamagedLog(StoredLog):
 
     def __init__(self, fs: FileSystem, directory: str, keys: Keyring, evidence: Evidence) -> None:
         super().__init__(fs, directory, keys, evidence)
-        if swaps := sorted(name for name in self.names if name.endswith(SWAP_SUFFIX)):
+        own = filter(is_own_file, self.names)
+        if swaps := sorted(name for name in own if name.endswith(SWAP_SUFFIX)):
             raise unfinished_swap(os.path.join(directory, swaps[0]))
         named = (base for base, suffix in self.files if suffix in (LOG_SUFFIX, SNAPSHOT_SUFFIX))
         self.end_offset = max([self.evidence.known_end, *named])

@@ -10,6 +10,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.volumes import STORE_FILE, main_directory
 from kavka.replication.store.base import StoreUnavailable
 from kavka.replication.store.local import LocalStore
+from kavka.storage.names import kind_of
 
 
 async def recover_standalone(
@@ -72,5 +73,5 @@ def _stray_logs(config: BrokerConfig, world: Machine) -> list[str]:
         os.path.join(directory, name)
         for directory in config.log_dirs
         for name in sorted(world.disk.listdir(directory))
-        if name.endswith("-stray")
+        if kind_of(name) == "stray"
     ]

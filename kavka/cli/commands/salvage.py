@@ -78,6 +78,7 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     from kavka.storage import checkpoints
     from kavka.storage.fs import FileSystem
     from kavka.storage.integrity.verdict import Evidence
+    from kavka.storage.log.own_files import is_foreign
     from kavka.storage.names import parse_directory
     from kavka.storage.salvage.damaged_log import DamagedLog
     from kavka.storage.salvage.rewrite import Salvage
@@ -90,11 +91,14 @@ def _salvage_all(directory: str, names: tuple[str, ...], keys: "Keyring", execut
     fs, damaged, status = FileSystem(), 0, 0
     ends, cleaned = offsets(checkpoints.RECOVERY_POINTS), offsets(checkpoints.CLEANER_OFFSETS)
     committed, starts = offsets(checkpoints.HIGH_WATERMARKS), offsets(checkpoints.LOG_START_OFFSETS)
-    partitions = {
-        name: found.topic_partition
-        for name in fs.listdir(directory)
-        if (found := parse_directory(name)) and not found.kind
-    }
+    partitions = {}
+    for name in fs.listdir(directory):
+        found = parse_directory(name)
+        if found is None or found.kind:
+            continue
+        had_records = ends.get(found.topic_partition) or committed.get(found.topic_partition)
+        if had_records or not is_foreign(fs, os.path.join(directory, name)):
+            partitions[name] = found.topic_partition
     if unknown := [name for name in names if name not in partitions]:
         raise click.UsageError(f"{directory} has no partition {unknown[0]}")
     for name in dict.fromkeys(names) or partitions:
