@@ -28,6 +28,9 @@ _MAIN: Final = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 _JAVA_OPTIONS: Final = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx256m")
 _LOCATIONS: Final = ("JAVA_HOME", "ZOOKEEPER_HOME")
 _CONFIG: Final = "zoo.cfg"
+_LOOPBACK_ONLY: Final = "clientPortAddress=127.0.0.1"
+_COMMANDS: Final = "4lw.commands.whitelist=ruok,srvr"
+_SIGNATURE: Final = frozenset({_LOOPBACK_ONLY, _COMMANDS})  # in the file of every release
 START_SECONDS: Final = 30.0
 
 
@@ -79,19 +82,31 @@ def java_command(
     return [java, *_JAVA_OPTIONS, "-cp", class_path, _MAIN]
 
 
+def foreign_file(home: Path) -> Path | None:
+    """Return a file of another ZooKeeper that a server in ``home`` would replace or purge."""
+    config = home / _CONFIG
+    if config.exists():
+        lines = config.read_text(errors="replace").splitlines()
+        return None if _SIGNATURE.issubset(lines) else config
+    if zookeeper_logging.is_configured(home):
+        return None
+    used = [config, *zookeeper_logging.files(home), home / "data/myid", home / "data/version-2"]
+    return next(filter(os.path.lexists, used), None)
+
+
 def configure(home: Path, port: int, lines: Sequence[str] = ()) -> None:
     """Configure a server that keeps its files in ``home`` and listens on loopback only."""
     home.mkdir(exist_ok=True)
     text = [
         f"dataDir={home / 'data'}",
-        "clientPortAddress=127.0.0.1",
+        _LOOPBACK_ONLY,
         f"clientPort={port}",
         "tickTime=1000",
         "initLimit=10",
         "syncLimit=5",
         "maxClientCnxns=0",
         "admin.enableServer=false",
-        "4lw.commands.whitelist=ruok,srvr",
+        _COMMANDS,
         "autopurge.purgeInterval=1",
         *lines,
     ]

@@ -41,6 +41,17 @@ def configure(home: Path) -> None:
     write_file(home / _LOG4J_FILE, _LOG4J.encode())
 
 
+def files(home: Path) -> list[Path]:
+    """Return the files that :func:`configure` writes."""
+    return [home / _LOGBACK_FILE, home / _LOG4J_FILE]
+
+
+def is_configured(home: Path) -> bool:
+    """Return whether :func:`configure` has written to ``home``."""
+    path = home / _LOGBACK_FILE
+    return path.is_file() and path.read_bytes() == _LOGBACK.encode()
+
+
 def java_options(home: Path) -> list[str]:
     """Return the options for all the libraries. Each library ignores the options of the others."""
     home = home.absolute()

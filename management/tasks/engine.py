@@ -11,7 +11,6 @@ import secrets
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -22,10 +21,10 @@ from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.problems import Problem
 from kavka.management.store import Store
+from kavka.management.tasks.export_files import NAME_BYTES, export_files
 from kavka.management.tasks.job import Job, Task, TaskCancelled, TaskFailure, TaskTakenOver
 from kavka.management.tasks.kinds import BROKER_SETTINGS, KINDS, SETTING, kind_of
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_logged, start_restarting
@@ -47,7 +46,6 @@ _RETRY_SECONDS: Final = 5.0
 _TRIES: Final = 120  # consecutive attempts without progress
 _BEGIN_SECONDS: Final = 25.0
 _REVOCATION: Final = "(revocation)"  # in place of the user who cancelled a task
-_ID_BYTES: Final = 6
 _MS: Final = 1000
 
 
@@ -92,7 +90,7 @@ class TaskEngine:
         name.
         """
         await self._enforce_limits()
-        name = secrets.token_hex(_ID_BYTES)
+        name = secrets.token_hex(NAME_BYTES)
         now = int(time.time() * _MS)
         task = Task(
             kind=kind,
@@ -391,7 +389,6 @@ class TaskEngine:
 
         The files of tasks that are still running in this process are always kept.
         """
-        for file in Path(self._directory).glob(f"{FILE_PREFIX}*"):
-            name = file.name.removeprefix(FILE_PREFIX).partition(".")[0]
+        for file, name in export_files(self._directory).items():
             if name not in self._jobs and is_over(name):
                 file.unlink(missing_ok=True)

@@ -23,6 +23,7 @@ from kavka.client.consumer.search import select_partitions
 from kavka.client.errors import unwrap
 from kavka.config.limits import EXPORTS_BYTES_MAX
 from kavka.management.tasks import formats
+from kavka.management.tasks.export_files import SUFFIXES, export_files
 from kavka.management.tasks.job import TaskFailure
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
 
 Format = Literal["jsonl", "csv", "segments"]
 _Time = Annotated[int, msgspec.Meta(ge=INT64_MIN, le=INT64_MAX)]
-SUFFIXES: Final = {"jsonl": ".jsonl", "csv": ".csv", "segments": ".tar"}
 
 _FETCH_BYTES: Final = 4 << 20
 # The limit on records and deserialized text in memory, which can be many times the fetch size.
@@ -276,8 +276,7 @@ class _Writer:
         self._file.flush()
         platform.sync_data(self._file.fileno())
         directory = self._job.directory
-        files = (each for each in os.scandir(directory) if each.name.startswith(FILE_PREFIX))
-        if sum(each.stat().st_size for each in files) > EXPORTS_BYTES_MAX:
+        if sum(each.stat().st_size for each in export_files(directory)) > EXPORTS_BYTES_MAX:
             raise TaskFailure(
                 tr("Export files use too much disk space on this broker. Delete some exports")
             )

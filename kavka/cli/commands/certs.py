@@ -449,7 +449,7 @@ def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> 
     """Write the files. Writes nothing if one of them exists and ``overwrite`` is false."""
     from kavka.runtime.atomic_file import PRIVATE, atomic_file, make_directory
 
-    existing = [file.name for file in files if (directory / file.name).exists()]
+    existing = [file.name for file in files if os.path.lexists(directory / file.name)]
     if existing and not overwrite:
         raise ConfigError(
             "",

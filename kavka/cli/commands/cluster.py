@@ -62,29 +62,36 @@ class LocalCluster:
                 "Change --zookeeper-servers, or use another --dir"
             )
         ports = dict(enumerate(range(first_port, first_port + servers), 1))
-        if servers == 1:
-            self._start_server(self._directory / "zookeeper", first_port, [])
-        else:
+        homes = {1: self._directory / "zookeeper"}
+        members = []
+        if servers > 1:
+            homes = {number: self._directory / f"zookeeper-{number}" for number in ports}
             members = [
                 f"server.{number}=127.0.0.1:{port + 100}:{port + 200}"
                 for number, port in ports.items()
             ]
-            for number, port in ports.items():
-                home = self._directory / f"zookeeper-{number}"
-                make_directory(home / "data")
-                write_file(home / "data" / "myid", b"%d\n" % number)
-                self._start_server(home, port, members)
+        for home in homes.values():
+            if (found := zookeeper.foreign_file(home)) is not None:
+                raise click.ClickException(
+                    f"{found} belongs to another ZooKeeper. Use another --dir, or start that "
+                    "ZooKeeper and pass it with --zookeeper"
+                )
+        for number, home in homes.items():
+            self._start_server(home, number, ports[number], members)
         addresses = ",".join(f"127.0.0.1:{port}" for port in ports.values())
         click.echo(f"ZooKeeper is ready at {addresses}")
         return f"{addresses}/kavka"
 
-    def _start_server(self, home: Path, port: int, members: Sequence[str]) -> None:
+    def _start_server(self, home: Path, number: int, port: int, members: Sequence[str]) -> None:
         if zookeeper.responds(port):
             raise click.ClickException(
                 f"ZooKeeper is already running on port {port}. Use it with --zookeeper "
                 f"127.0.0.1:{port}, or choose another --zookeeper-port"
             )
         zookeeper.configure(home, port, members)
+        if members:
+            make_directory(home / "data")
+            write_file(home / "data" / "myid", b"%d\n" % number)
         try:
             self._zookeepers.append(zookeeper.start(home, port))
         except zookeeper.ZooKeeperMissing as error:

@@ -30,7 +30,9 @@ from kavka.runtime.atomic_file import PRIVATE, write_file
 PRIVATE_DIRECTORY: Final = 0o700
 _SPARE: Final = "manifest.spare.json"
 _SUSPECTS: Final = "damaged.txt"  # only a hint, so that a check needs no lock
-_OURS: Final = re.compile(r"[^/]+-\d+/\d{20}(\.\d+)?\.log|snapshots/\d+\.json|.*\.kavka-\w+\.part")
+_OURS: Final = re.compile(
+    r"[^/]+-\d+/\d{20}(\.\d+)?\.log|snapshots/\d{6}\.json|(.*/)?\.kavka-\w+\.part"
+)
 _SAVE_PAUSE: Final = 10  # times as long as it took to write the manifest
 
 
@@ -235,9 +237,13 @@ class Store:
         manifest.save(self.directory / _SPARE, content)
         # In lower case, since the file system may ignore it.
         listed = {each.lower() for each in (*self.sizes(), *map(_snapshot_name, content.snapshots))}
+        in_use = {each.partition("/")[0] for each in listed}
         for path in [*self.directory.glob("*/*"), *self.directory.glob(".*")]:
             name = path.relative_to(self.directory).as_posix().lower()
-            if name not in listed and _OURS.fullmatch(name):
+            folder, slash, _ = name.partition("/")
+            # Such a link may lead to a broker's partition, whose files have the same names.
+            is_elsewhere = bool(slash) and folder not in in_use and path.parent.is_symlink()
+            if name not in listed and _OURS.fullmatch(name) and not is_elsewhere:
                 path.unlink(missing_ok=True)
                 with suppress(OSError):  # it has other files
                     path.parent.rmdir()

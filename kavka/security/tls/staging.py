@@ -148,9 +148,11 @@ class Staging:
         The newest files are kept because a certificate replacement that is still in progress may
         need them.
         """
-        files = [
-            e for e in Path(self.directory).glob(f"{UPLOAD_PREFIX}*.pem") if str(e) not in used
-        ]
+        stem = UPLOAD_PREFIX + "[0-9a-f]" * _NAME_CHARACTERS
+        uploads = (
+            each for kind in (_KEYS, _TRUST) for each in Path(self.directory).glob(stem + kind)
+        )
+        files = [each for each in uploads if str(each) not in used]
         files.sort(key=lambda each: each.stat().st_mtime, reverse=True)
         for path in files[_UNUSED_MAX:]:
             path.unlink(missing_ok=True)

@@ -1,0 +1,22 @@
+"""The names of export files, which share a log directory with the user's files."""
+
+import re
+from pathlib import Path
+from typing import Final
+
+from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
+
+NAME_BYTES: Final = 6  # a task's name is this many random bytes, in hexadecimal
+SUFFIXES: Final = {"jsonl": ".jsonl", "csv": ".csv", "segments": ".tar"}
+
+_STEM: Final = re.compile(f"{FILE_PREFIX}([0-9a-f]{{{2 * NAME_BYTES}}})")
+
+
+def export_files(directory: str) -> dict[Path, str]:
+    """Return the files that exports have written to a directory, each with its task's name."""
+    found = {}
+    for path in Path(directory).glob(f"{FILE_PREFIX}*"):
+        stem = _STEM.fullmatch(path.stem)
+        if stem and path.suffix in SUFFIXES.values() and path.is_file():
+            found[path] = stem[1]
+    return found
