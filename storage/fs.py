@@ -1,4 +1,4 @@
-# ruff: noqa: PTH103, PTH105, PTH108, PTH102, PTH112, PTH114, PTH106, PTH116, PTH208
+# ruff: noqa: PTH103, PTH105, PTH108, PTH112, PTH114, PTH106, PTH116, PTH208
 """The file system abstraction that all disk access goes through.
 
 Storage code receives a :class:`FileSystem` and never calls the file functions of ``os`` directly.
@@ -138,7 +138,7 @@ class FileSystem:
             flags |= os.O_CREAT
         if exclusive:
             flags |= os.O_EXCL
-        return File(os.open(path, flags, 0o644), path)
+        return File(platform.open_file(path, flags, 0o644), path)
 
     def pread(self, file: File, size: int, offset: int) -> bytes:
         """Read ``size`` bytes at ``offset``, or fewer at the end of the file."""
@@ -367,7 +367,7 @@ class FileSystem:
             os.makedirs(path, exist_ok=True)
             return
         try:
-            os.mkdir(path)
+            platform.create_directory(path)
         except FileExistsError:
             if not os.path.isdir(path):
                 raise

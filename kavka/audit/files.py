@@ -117,7 +117,7 @@ class AuditFile(logging.Handler):
 
         if self._file >= 0:
             os.close(self._file)
-        self._file = os.open(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
+        self._file = platform.open_file(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         self._has_new_name = True
         self._size = os.fstat(self._file).st_size
         directory, name = os.path.split(self._path)

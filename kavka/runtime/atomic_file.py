@@ -1,4 +1,4 @@
-# ruff: noqa: PTH103, PTH105, PTH108, PTH110, PTH112
+# ruff: noqa: PTH105, PTH108, PTH110, PTH112
 """Writing a whole file, such as a certificate or a settings file, atomically and durably."""
 
 import contextlib
@@ -12,18 +12,25 @@ PRIVATE: Final = 0o600  # file mode for keys and passwords
 
 
 @contextlib.contextmanager
-def atomic_file(path: "os.PathLike[str]", mode: int = 0o666) -> Iterator[IO[bytes]]:
+def atomic_file(
+    path: "os.PathLike[str]", mode: int = 0o666, *, for_caller: bool = False
+) -> Iterator[IO[bytes]]:
     """Yield a temporary file that durably replaces ``path`` when the ``with`` block succeeds.
 
     The file has the permissions ``mode``, minus the umask, from the moment it is created. The
-    temporary file's name is random, because other users and writers may share the directory. *May
-    block long.*
+    temporary file's name is random, because other users and writers may share the directory.
+
+    Unless it is ``for_caller``, a file that root writes gets the owner of the file that it
+    replaces, or else of its directory. *May block long.*
     """
     directory = os.path.dirname(path)
     temporary = os.path.join(directory, f".kavka-{os.urandom(6).hex()}.part")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    create = os.open if for_caller else platform.open_file
+    descriptor = create(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with open(descriptor, "wb") as stream:
+            if not for_caller:
+                platform.keep_owner(descriptor, path)
             yield stream
             stream.flush()
             platform.sync_data(descriptor)
@@ -41,15 +48,24 @@ def write_file(path: "os.PathLike[str]", data: bytes, mode: int = 0o666) -> None
         file.write(data)
 
 
-def make_directory(path: "str | os.PathLike[str]", mode: int = 0o777) -> None:
+def make_directory(
+    path: "str | os.PathLike[str]", mode: int = 0o777, *, for_caller: bool = False
+) -> None:
     """Durably create a directory and its parents, if they are missing. *May block long.*
 
-    A power loss could otherwise take the directory, even with synced files in it.
+    A power loss could otherwise take the directory, even with synced files in it. Unless it is
+    ``for_caller``, a directory that root creates gets the owner of its parent.
     """
     if os.path.isdir(path):
         return
     parent = os.path.dirname(os.path.abspath(path))
-    if not os.path.exists(parent):
-        make_directory(parent)
-    os.makedirs(path, mode, exist_ok=True)
+    for above in (parent, os.path.dirname(path) or "."):  # they differ if the path has ".."
+        if not os.path.exists(above):
+            make_directory(above)
+    create = os.mkdir if for_caller else platform.create_directory
+    try:
+        create(path, mode)
+    except FileExistsError:
+        if not os.path.isdir(path):
+            raise
     platform.sync_directory(parent)

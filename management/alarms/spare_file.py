@@ -10,7 +10,7 @@ import zlib
 from typing import Final
 
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.platform import sync_data
+from kavka.runtime.platform import open_file, sync_data
 from kavka.runtime.supervision import start_logged
 
 log = get_logger("kavka.alarms")
@@ -52,7 +52,7 @@ class SpareFile:
             self._written = content
 
     def _write(self, content: bytes) -> None:
-        with open(os.open(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+        with open(open_file(self._path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
             file.write(zlib.compress(content).ljust(_RESERVED_BYTES, b"\0"))
             file.flush()
             sync_data(file.fileno())

@@ -22,7 +22,7 @@ from kavka.management.instances import files, managed
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.security import CERTIFICATES, java_client_file
 from kavka.runtime.addresses import format_address, is_loopback, split_address
-from kavka.runtime.atomic_file import PRIVATE, write_file
+from kavka.runtime.atomic_file import PRIVATE, make_directory, write_file
 from kavka.security.tls.client_files import FORMS, Login, Target, Trust, java
 
 _STORE: Final = "client.truststore.jks"
@@ -68,7 +68,7 @@ def write_public(folder: Path, instance: Instance, authorities: list[bytes]) -> 
     from kavka.security.tls import client_trust, generate  # slow to import
 
     directory = public_directory(folder)
-    directory.mkdir(0o700, exist_ok=True)
+    make_directory(directory, 0o700)
     generator = generate.CertificateGenerator(datetime.now(UTC), generate.DAYS, os.urandom)
     trusted = [x509.load_der_x509_certificate(bytes(each)) for each in authorities]
     for store in generate.trust_files(generator, trusted, generate.PUBLIC_TRUST_PASSWORD):

@@ -47,7 +47,11 @@ from kavka.management.instances.security import check as check_login
 from kavka.management.instances.security import write_credentials as keep_login
 from kavka.management.instances.sizing import require_usable, scaled_size, storage_of
 from kavka.management.instances.states import Operation, State, check
-from kavka.management.instances.supervisor_status import is_supervised, wake
+from kavka.management.instances.supervisor_status import (
+    is_supervised,
+    require_usable_by_owner,
+    wake,
+)
 from kavka.management.instances.views import own_folder
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
 from kavka.runtime.addresses import is_loopback
@@ -273,10 +277,17 @@ def submit(
 
     if dry_run:
         return with_work(folder.read())
+    _require_supervisor(folder)
     changed = folder.change(with_work)
     (notify or wake)(folder)
     folder.home.note(user, changed.id, operation)
     return changed
+
+
+def _require_supervisor(folder: Folder) -> None:
+    """Raise InstanceError if the instance has no supervisor, and none could be started."""
+    if folder.other_owner is not None and not is_supervised(folder):
+        require_usable_by_owner(folder)
 
 
 def restart_own_instance(user: str) -> None:
@@ -312,6 +323,7 @@ def schedule(
 
     if dry_run:
         return planned(folder.read())
+    _require_supervisor(folder)
     changed = folder.change(planned)
     (notify or wake)(folder)
     folder.home.note(user, changed.id, "cancel" if operation is None else f"plan {operation}")
@@ -488,6 +500,8 @@ def edit(folder: Folder, edits: InstanceUpdate, user: str, *, dry_run: bool = Fa
 
     if dry_run:
         return edited(folder.read())
+    if needs_brokers:
+        _require_supervisor(folder)
     changed = folder.change(edited)
     if needs_brokers:
         wake(folder)

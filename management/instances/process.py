@@ -10,9 +10,16 @@ import signal
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Any, Final
 
-from kavka.runtime.platform import SIGHUP, ProcessHandle, lock_file, stop_signal_for
+from kavka.runtime.platform import (
+    SIGHUP,
+    Owner,
+    ProcessHandle,
+    groups_of,
+    lock_file,
+    stop_signal_for,
+)
 from kavka.runtime.texts import tr
 
 _SHELL: Final = ("/bin/sh", "-c", 'echo $$ >"$0" && exec "$@"')
@@ -107,6 +114,14 @@ def working_directory() -> str | None:
     except OSError:
         return "/"
     return None
+
+
+def as_user(owner: Owner | None) -> dict[str, Any]:
+    """Return the ``subprocess`` arguments with which root runs a program as ``owner``, if any."""
+    if owner is None:
+        return {}
+    groups = groups_of(owner)
+    return {"user": owner.uid, "group": groups[0], "extra_groups": groups, "cwd": "/"}
 
 
 async def spawn_or_find(

@@ -29,7 +29,13 @@ from kavka.management.instances.scheduling import (
 )
 from kavka.management.instances.states import TRANSITIONS, Operation, State
 from kavka.management.instances.steps import WHILE_RUNNING, steps_of, with_result_applied
-from kavka.management.instances.supervisor_status import HAND_OVER, WAKE, is_supervised, start
+from kavka.management.instances.supervisor_status import (
+    HAND_OVER,
+    WAKE,
+    is_supervised,
+    require_usable_by_owner,
+    start,
+)
 from kavka.protocol.errors import KafkaError
 from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
@@ -251,7 +257,13 @@ def run(folder: Folder, *, if_needed: bool = False) -> None:
 
     If ``if_needed`` is set and another supervisor is running, raise InstanceError instead of taking
     over.
+
+    Root continues as the instance's owner. Otherwise the brokers would write files that the owner
+    cannot use, and would run the commands in settings that the owner can edit.
     """
+    if (owner := folder.other_owner) is not None:
+        require_usable_by_owner(folder)
+        platform.become(owner)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     os.environ.update(zookeeper.locations(os.environ))
     asyncio.run(Supervisor(folder, if_needed=if_needed).run())

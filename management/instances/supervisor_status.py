@@ -4,6 +4,7 @@ import os
 import subprocess
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -11,7 +12,7 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.files import INSTANCE_ENV
 from kavka.management.instances.home import SUPERVISOR, Folder
 from kavka.management.instances.instance import FinishedOperation, Instance
-from kavka.management.instances.process import find, is_running, working_directory
+from kavka.management.instances.process import as_user, find, is_running, working_directory
 from kavka.management.instances.states import Operation
 from kavka.runtime import children, platform
 from kavka.runtime.texts import tr
@@ -35,6 +36,30 @@ def is_supervised(folder: Folder) -> bool:
     return is_running(folder.path / f"{SUPERVISOR}.pid")
 
 
+def require_usable_by_owner(folder: Folder) -> None:
+    """Raise InstanceError if root would start a supervisor that the instance's owner cannot run."""
+    owner = folder.other_owner
+    if owner is None:
+        return
+    with suppress(OSError, subprocess.CalledProcessError):
+        subprocess.run(
+            children.python_command("kavka", "--version"),
+            capture_output=True,
+            env=children.command_environment(),
+            check=True,
+            **as_user(owner),
+        )
+        return
+    raise InstanceError(
+        tr(
+            "%(path)s belongs to the user with id %(user)s, who cannot run this installation of "
+            "Kavka. Run this command as that user",
+            path=folder.path,
+            user=owner.uid,
+        )
+    )
+
+
 def wake(folder: Folder) -> None:
     """Wake the instance's supervisor process. If none is running, start one in the background."""
     process = find(folder.path / f"{SUPERVISOR}.pid")
@@ -54,7 +79,7 @@ def start(folder: Folder) -> None:
     """
     name = folder.path.name
     command = children.python_command("kavka", "instance", "run", "--if-needed")
-    with (folder.path / f"{SUPERVISOR}.log").open("ab") as log:
+    with open(folder.path / f"{SUPERVISOR}.log", "ab", opener=platform.open_file) as log:
         subprocess.run(
             ["/bin/sh", "-c", '"$@" &', "sh", *command, "--home", str(folder.home.path), name],
             stdin=subprocess.DEVNULL,

@@ -13,8 +13,9 @@ from typing import Final
 import psutil
 
 from kavka.management.instances import zookeeper_logging
+from kavka.management.instances.process import as_user
 from kavka.runtime import children, platform
-from kavka.runtime.atomic_file import write_file
+from kavka.runtime.atomic_file import make_directory, write_file
 from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 from kavka.runtime.texts import tr
 
@@ -96,7 +97,7 @@ def foreign_file(home: Path) -> Path | None:
 
 def configure(home: Path, port: int, lines: Sequence[str] = ()) -> None:
     """Configure a server that keeps its files in ``home`` and listens on loopback only."""
-    home.mkdir(exist_ok=True)
+    make_directory(home)
     text = [
         f"dataDir={home / 'data'}",
         _LOOPBACK_ONLY,
@@ -180,7 +181,9 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
     fails to start.
     """
     arguments, log = command(home), home / "zookeeper.log"
-    with log.open("ab") as output:
+    # Java creates this directory, so it shows who has run the server before.
+    owner = platform.other_owner(home / "data" / "version-2")
+    with open(log, "ab", opener=platform.open_file) as output:
         process = subprocess.Popen(
             arguments,
             stdin=subprocess.DEVNULL,
@@ -189,6 +192,7 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
             env=children.environment(),
             # on Ctrl-C, it must keep running until the brokers have stopped
             start_new_session=True,
+            **as_user(owner),
         )
     deadline = time.monotonic() + START_SECONDS
     cause = None

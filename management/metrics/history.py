@@ -31,6 +31,7 @@ from kavka.management.metrics.names import (
 from kavka.management.metrics.pending_points import PendingPoints
 from kavka.management.metrics.ranking import Ranking, Series
 from kavka.management.metrics.values import Key, Values
+from kavka.runtime import platform
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.loggers import get_logger
 
@@ -82,6 +83,7 @@ class History:
         self._open(path)
 
     def _open(self, path: str) -> None:
+        platform.create_for_owner(path)
         # SMB rejects SQLite's usual locks. unix-excl works there, but admits only one process.
         for vfs in ("unix", "unix-excl"):
             try:

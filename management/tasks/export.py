@@ -127,7 +127,7 @@ class _ExportTask:
         if not is_ours or available < checkpoint.size:
             checkpoint = _Checkpoint(checkpoint.ranges, job.task.broker, layout=_LAYOUT)
         async with _concurrency:
-            with open(path, "ab") as created:
+            with open(path, "ab", opener=platform.open_file) as created:
                 os.fchmod(created.fileno(), 0o600)
             with open(path, "r+b") as file:
                 file.truncate(checkpoint.size)

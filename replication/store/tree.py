@@ -29,6 +29,7 @@ from kavka.replication.store.base import (
     StoreUnavailable,
     WatchEvent,
 )
+from kavka.runtime import platform
 from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 
 _FORMAT: Final = 1  # the schema version, stored in SQLite's user_version
@@ -127,6 +128,7 @@ class Tree:
         self._wal = f"{path}-wal"
         if path != ":memory:":
             self._redo_failed_sync()
+            platform.create_for_owner(path)  # SQLite gives its other files the same owner
         # unix-excl takes one write lock. The default upgrades a read lock, which SMB rejects.
         # A store in memory needs no lock, and must also open on Windows, which lacks unix-excl.
         escaped = f"%{os.fsencode(path).hex('%')}"  # every byte percent-encoded

@@ -111,7 +111,7 @@ class LocalCluster:
                 command += ["--set", f"{SCHEMA_REGISTRY_SETTING}=127.0.0.1:{registry_port + index}"]
             for assignment in self._assignments:
                 command += ["--set", assignment]
-            with path.with_suffix(".log").open("ab") as log:
+            with open(path.with_suffix(".log"), "ab", opener=platform.open_file) as log:
                 self._brokers[path.stem] = subprocess.Popen(
                     command,
                     stdin=subprocess.DEVNULL,

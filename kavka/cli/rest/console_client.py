@@ -559,7 +559,7 @@ def new_file(path: Path, overwrite: bool) -> Iterator[IO[bytes]]:
             raise click.ClickException(
                 f"{path} would be overwritten: choose another --output, or add --overwrite"
             )
-        with atomic_file(path, PRIVATE) as file:
+        with atomic_file(path, PRIVATE, for_caller=True) as file:
             yield file
     except OSError as error:
         raise click.ClickException(

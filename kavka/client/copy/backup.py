@@ -204,7 +204,7 @@ def write_backup(directory: Path, cluster_id: str, *, dry_run: bool) -> Iterator
     if dry_run:
         yield BackupSide(_continued(directory, cluster_id))
         return
-    make_directory(directory, PRIVATE_DIRECTORY)
+    make_directory(directory, PRIVATE_DIRECTORY, for_caller=True)
     _continued(directory, cluster_id)  # leave no lock file in a directory that is not ours
     with locked(directory):
         store = _continued(directory, cluster_id)

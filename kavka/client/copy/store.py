@@ -174,8 +174,9 @@ class Store:
             segment = Segment(offset, offset, serial=self.manifest.serial)
         path = self.directory / file_name(tp, segment)
         if not segment.size:
-            path.parent.mkdir(PRIVATE_DIRECTORY, exist_ok=True)
-            path.touch(PRIVATE)
+            with suppress(FileExistsError):
+                platform.create_directory(path.parent, PRIVATE_DIRECTORY)
+            os.close(platform.open_file(path, os.O_WRONLY | os.O_CREAT, PRIVATE))
         with path.open("r+b") as file:
             file.seek(segment.size)
             file.write(data)
@@ -229,7 +230,8 @@ class Store:
         content, latest = self.manifest, self.manifest.latest
         if latest and latest.id not in content.snapshots:
             path = self.directory / _snapshot_name(latest.id)
-            path.parent.mkdir(PRIVATE_DIRECTORY, exist_ok=True)
+            with suppress(FileExistsError):
+                platform.create_directory(path.parent, PRIVATE_DIRECTORY)
             manifest.save(path, latest)
             content.snapshots[latest.id] = latest.time_ms
         self._finished_serial = content.serial
@@ -279,7 +281,7 @@ def _load(directory: Path) -> Manifest:
 @contextmanager
 def locked(directory: Path) -> Iterator[None]:
     """Keep other writers out of a backup. Raises CopyError if there is one."""
-    lock = os.open(directory / ".lock", os.O_RDWR | os.O_CREAT, PRIVATE)
+    lock = platform.open_file(directory / ".lock", os.O_RDWR | os.O_CREAT, PRIVATE)
     try:
         if not platform.lock_file(lock):
             raise CopyError(f"Another kavka copy or kavka backup prune is writing to {directory}")
