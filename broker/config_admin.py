@@ -191,7 +191,7 @@ class ConfigAdmin:
                 overrides = listener_overrides.without_leftovers(self._config, overrides)
             stored = {**unreadable, **stored_secrets.encrypt_secrets(self._config, overrides)}
             if self._keys is not None:
-                await self._keys.prepare(changed, validate_only=validate_only)
+                await self._keys.prepare(changed, validate_only=validate_only, named=named)
             if not per_broker and changed.get_bool(ENABLE) and not self._config.get_bool(ENABLE):
                 await self._require(self._missing_keys, ErrorCode.INVALID_REQUEST)
             if self._listeners is not None:

@@ -7,7 +7,7 @@ listed key is no longer configured are all segments scanned, to check whether it
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from functools import partial
 from typing import Final
 
@@ -77,18 +77,24 @@ class KeyManager:
             self._add_to_keyring(keys)
         self._config.on_replaced(self._reload)
 
-    async def prepare(self, config: BrokerConfig, *, validate_only: bool) -> None:
+    async def prepare(
+        self, config: BrokerConfig, *, validate_only: bool, named: Container[str] = ()
+    ) -> None:
         """Check that the encryption keys can be loaded under a new dynamic broker ``config``.
 
         This is called before the config is stored. If the broker has no keys yet, the loaded keys
         are also put into use right away, so that they are ready for the first encrypted record.
-        ``validate_only`` skips that activation. Raises ConfigError.
+        ``validate_only`` skips that activation. ``named`` lists the settings being set. Raises
+        ConfigError.
         """
         if not _is_set(config):
             if config.get_bool(ENABLE):
                 raise _needs_a_key()
         elif LOCATION in config.dynamic_broker:
-            keys = await asyncio.get_running_loop().run_in_executor(None, self._load, config)
+            is_moved = config.get_optional_str(LOCATION) != self._config.get_optional_str(LOCATION)
+            # Setting the location is how a key is rotated, which must not seem to succeed.
+            load = partial(self._load, config, is_strict=is_moved or LOCATION in named)
+            keys = await asyncio.get_running_loop().run_in_executor(None, load)
             if not validate_only and not len(self.keys):
                 try:
                     await self._activate(keys)
@@ -103,14 +109,17 @@ class KeyManager:
         while self._reloading is not None:
             await asyncio.wait((self._reloading,))
 
-    def _load(self, config: BrokerConfig) -> list[Key]:
-        """Load the configured keys, and sync their file. *Blocks.* Raises ConfigError."""
+    def _load(self, config: BrokerConfig, *, is_strict: bool = False) -> list[Key]:
+        """Load the configured keys, and sync their file. *Blocks.* Raises ConfigError.
+
+        A line with a second key is an error if ``is_strict``, and otherwise a warning.
+        """
         from kavka.storage.encryption.source import load, source_of  # most brokers have no keys
 
         source = source_of(config)
         if source is None:
             return []
-        keys = load(source)
+        keys = load(source, None if is_strict else partial(log.warning, "%s"))
         if source.name == LOCATION:  # after the read, so that the sync covers all of these keys
             self._sync_file(source.value, keys)
         return keys

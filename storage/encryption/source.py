@@ -7,6 +7,8 @@ message or log.
 
 import binascii
 import os
+import re
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,6 +21,9 @@ from kavka.storage.encryption.keys import COMMAND, KEY_BYTES, LOCATION, Key
 
 _COMMAND_TIMEOUT: Final = 60  # timeout for the key command
 _KEY_HINT: Final = "generate one with `openssl rand -base64 32`"
+_SPLIT_HINT: Final = "put each key on a line of its own"
+
+Warn = Callable[[str], None]
 
 
 class KeySource(NamedTuple):
@@ -56,20 +61,23 @@ def is_repeatable(source: KeySource) -> bool:
     return True
 
 
-def load(source: KeySource) -> list[Key]:
-    """Load the keys, oldest first. *Blocks.* Raises ConfigError."""
+def load(source: KeySource, warn: Warn | None = lambda message: None) -> list[Key]:
+    """Load the keys, oldest first; see :func:`parse`. *Blocks.* Raises ConfigError."""
     if source.name == COMMAND:
         data, where = _output(source.value), f"the output of {source.name}"
     else:
         data, where = _content(source.value), source.value
-    return parse(data, source.name, where)
+    return parse(data, source.name, where, warn)
 
 
-def parse(data: bytes, name: str, where: str) -> list[Key]:
+def parse(data: bytes, name: str, where: str, warn: Warn | None = None) -> list[Key]:
     """Return the keys in ``data``, the contents of a key file, oldest first.
 
     Raises ConfigError for the setting ``name`` if the contents are invalid. ``where`` names the
     source of the data in the error message.
+
+    A key that was appended to a file without a final newline follows another on its line. Such a
+    line is invalid unless there is ``warn``. Then its first key counts, which records may need.
     """
     keys: dict[bytes, Key] = {}
     with suppress(TextError):  # binary data is reported below, as an invalid key
@@ -84,6 +92,11 @@ def parse(data: bytes, name: str, where: str) -> list[Key]:
                     f"Line {number} of {where} is not a {KEY_BYTES}-byte key in Base64 or "
                     f"hexadecimal: {_KEY_HINT}",
                 )
+            if _has_second_key(text):
+                problem = f"Line {number} of {where} has more than one key"
+                if warn is None:
+                    raise ConfigError(name, f"{problem}: {_SPLIT_HINT}")
+                warn(f"{problem}, and only the first is used: {_SPLIT_HINT}")
             key = Key(secret)
             keys.pop(key.id, None)
             keys[key.id] = key
@@ -93,13 +106,20 @@ def parse(data: bytes, name: str, where: str) -> list[Key]:
 
 
 def _secret(text: bytes) -> bytes | None:
-    try:
-        if len(text) == 2 * KEY_BYTES:
+    if len(text) == 2 * KEY_BYTES:
+        with suppress(ValueError):  # Base64 with a comment can have this length too
             return bytes.fromhex(text.decode())
+    try:
         secret = binascii.a2b_base64(text.translate(_URL_SAFE) + b"=" * (-len(text) % 4))
     except ValueError:
         return None
     return secret if len(secret) == KEY_BYTES else None
+
+
+def _has_second_key(line: bytes) -> bool:
+    """Return whether a key follows the padding of a line's first key, outside a comment."""
+    rest = line.partition(b"=")[2].partition(b"#")[0]
+    return any(_secret(word) for word in re.findall(rb"[\w+/-]+", rest))
 
 
 _URL_SAFE: Final = bytes.maketrans(b"-_", b"+/")

@@ -31,16 +31,22 @@ KEYS = click.option(
 )
 
 
-def keyring(path: str | None) -> "Keyring":
-    """Load the keys that --encryption-keys names."""
+def keyring(path: str | None, *, encrypts: bool = False) -> "Keyring":
+    """Load the keys that --encryption-keys names.
+
+    A command that ``encrypts`` rejects a line with two keys, because it must know the newest key.
+    """
     from kavka.config.option import ConfigError
     from kavka.storage.encryption.keys import LOCATION, Keyring
     from kavka.storage.encryption.source import KeySource, load
 
+    def warn(message: str) -> None:
+        click.echo(f"WARN: {message}", err=True)
+
     if path is None:
         return Keyring()
     try:
-        return Keyring(load(KeySource(LOCATION, path)))
+        return Keyring(load(KeySource(LOCATION, path), None if encrypts else warn))
     except ConfigError as error:
         raise click.UsageError(error.message) from None
 
@@ -298,7 +304,7 @@ def encrypt(directory: str, encryption_keys: str | None, decrypt: bool, status: 
             return 0
         if encryption_keys is None:
             raise click.UsageError("Specify the key file with --encryption-keys FILE")
-        keys = keyring(encryption_keys)
+        keys = keyring(encryption_keys, encrypts=not decrypt)
         if not (
             decrypt or sync_key_file(FileSystem(), encryption_keys, directories, has_new_key=True)
         ):
