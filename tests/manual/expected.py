@@ -268,7 +268,7 @@ EXPECTED = {
         not_run=dict.fromkeys(
             (
                 "until curl -sf http://127.0.0.1:9999/readyz/in-sync; do sleep 1; done",
-                "echo brokers.per.machine=3 >> /etc/kavka/server.properties",
+                "(echo; echo brokers.per.machine=3) >> /etc/kavka/server.properties",
                 "kavka cluster info --bootstrap-server host1:9092",
                 "kavka cluster spread --bootstrap-server host1:9092 --throttle 50000000",
             ),
