@@ -42,6 +42,11 @@ def atomic_file(
     platform.sync_directory(directory or ".")
 
 
+def is_temporary(name: str) -> bool:
+    """Return whether a file name is one that an interrupted :func:`atomic_file` leaves."""
+    return name.startswith(".kavka-") and name.endswith(".part")
+
+
 def write_file(path: "os.PathLike[str]", data: bytes, mode: int = 0o666) -> None:
     """Replace ``path`` with ``data`` through :func:`atomic_file`."""
     with atomic_file(path, mode) as file:

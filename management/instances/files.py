@@ -1,7 +1,9 @@
 """Configuration files, command lines and log files of an instance's processes."""
 
 import os
+import re
 import shutil
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
@@ -13,6 +15,7 @@ from kavka.config.variables import READY_FILE
 from kavka.management.instances import managed, security, zookeeper
 from kavka.management.instances.edits import with_edits
 from kavka.management.instances.errors import InstanceError
+from kavka.management.instances.home import SUPERVISOR, foreign_entry
 from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
 from kavka.runtime import children
@@ -25,6 +28,7 @@ INSTANCE_ENV: Final = "KAVKA_INSTANCE"
 
 BUDGET: Final = "capacity.budget.bytes"
 
+_PROCESS: Final = re.compile(f"broker-[0-9]+|{ZOOKEEPER}|{SUPERVISOR}")
 _READY: Final = b"kavka is ready"
 _READY_BYTES_MAX: Final = 4096
 
@@ -152,34 +156,69 @@ def _membership(instance: Instance, node: Node, brokers: int) -> dict[str, str]:
 
 
 def write_membership(folder: Path, instance: Instance, node: Node, size: Size) -> None:
-    """Append the settings for joining a cluster to a standalone broker's properties file.
+    """Append the settings for joining a cluster to a single broker's properties file."""
+    single = _membership(replace(instance, zookeeper=None), node, 1)
+    clustered = _membership(instance, node, len(size.nodes))
+    _append_changes(folder, instance, node, single, clustered, "Added for cluster mode")
+
+
+def undo_membership(folder: Path, instance: Instance, node: Node, size: Size) -> None:
+    """Append a single broker's replication factors to its file. It stays with ZooKeeper."""
+    clustered = _membership(instance, node, len(size.nodes))
+    single = _membership(instance, node, 1)
+    _append_changes(folder, instance, node, clustered, single, "Added when the scaling was undone")
+
+
+def _append_changes(
+    folder: Path,
+    instance: Instance,
+    node: Node,
+    old: Mapping[str, str],
+    new: Mapping[str, str],
+    heading: str,
+) -> None:
+    """Append the generated settings that change from ``old`` to ``new`` to a broker's file.
 
     If the user has set or edited one of these settings, the user's value is kept.
     """
     path = folder / f"{node.name}.properties"
     text = decode(path.read_bytes())
     found = {each.name: each.value for each in parse(text)}
-    standalone = _membership(replace(instance, zookeeper=None), node, 1)
-    clustered = _membership(instance, node, len(size.nodes))
-    clustered = {name: value for name, value in clustered.items() if name not in instance.settings}
-    changed = {
-        name: value
-        for name, value in clustered.items()
-        if value != standalone.get(name) and found.get(name) == standalone.get(name)
-    }
+    changed = {}
+    for name, value in new.items():
+        is_users = name in instance.settings or found.get(name) != old.get(name)
+        if value != old.get(name) and not is_users:
+            changed[name] = value
     if changed:
-        text = f"{text.rstrip()}\n\n# Added for cluster mode:\n{render(changed)}"
+        text = f"{text.rstrip()}\n\n# {heading}:\n{render(changed)}"
         write_file(path, text.encode(), PRIVATE)
+
+
+def require_unused(folder: Path, node: Node) -> None:
+    """Raise InstanceError if :func:`delete_broker` would take a user's files for a new broker's."""
+    directory = folder / node.name
+    is_kept = directory.is_symlink()
+    is_log_directory = (directory / ".lock").exists()
+    if not (is_kept or is_log_directory) and (found := foreign_entry(directory)) is not None:
+        raise InstanceError(
+            tr(
+                "%(name)s needs an empty directory, but %(path)s exists. Move that away",
+                name=node.name,
+                path=found,
+            )
+        )
+
+
+def delete_broker(folder: Path, node: Node) -> None:
+    """Delete a stopped broker's data and files. *Blocks.*"""
+    shutil.rmtree(folder / node.name, ignore_errors=True)
+    for suffix in (".properties", ".pid", ".out", ".log", ".log.1"):
+        (folder / f"{node.name}{suffix}").unlink(missing_ok=True)
 
 
 def names_machine(folder: Path, node: Node) -> bool:
     """Return whether a node's file makes it a machine of its own. Raises InstanceError."""
     return read_settings(folder, node).get("broker.machine") == node.name
-
-
-def is_standalone(folder: Path, node: Node) -> bool:
-    """Return whether a broker still keeps its metadata locally instead of in ZooKeeper."""
-    return (folder / node.name / "metadata.db").exists()
 
 
 def broker_program(folder: Path, node: Node) -> Program:
@@ -219,13 +258,18 @@ def zookeeper_program(folder: Path, port: int) -> Program:
     )
 
 
+def process_files(folder: Path, suffix: str) -> list[Path]:
+    """Return the files of an instance's processes that have a suffix, such as ``.log``."""
+    return [path for path in folder.glob(f"*{suffix}") if _PROCESS.fullmatch(path.stem)]
+
+
 def rotate_logs(folder: Path) -> None:
     """Rotate an instance's large log files by copying and then truncating them.
 
     The running processes need not reopen the truncated files, because the files are open in append
     mode.
     """
-    for path in folder.glob("*.log"):
+    for path in process_files(folder, ".log"):
         if path.stat().st_size > INSTANCE_LOG_BYTES_MAX:
             shutil.copyfile(path, path.with_suffix(".log.1"))
             os.truncate(path, 0)

@@ -18,7 +18,7 @@ from kavka.client.admin.addresses import parse_address
 from kavka.client.admin.capacity import POLICY
 from kavka.config.flavours import FLAVOURS
 from kavka.config.option import ConfigError
-from kavka.management.instances import further_brokers, managed, ports
+from kavka.management.instances import files, further_brokers, managed, ports
 from kavka.management.instances.connection import AUTO_CREATE
 from kavka.management.instances.errors import ImmutableSetting, InstanceError, InvalidInstanceState
 from kavka.management.instances.external_listeners import (
@@ -134,6 +134,7 @@ def create(
                     other=occupant.name,
                 )
             )
+        home.folder(spec.name).require_unused()
         taken = ports.taken_by(others)
         nodes = ports.nodes(range(1, count + 1), taken, port, further)
         instance = Instance(
@@ -351,9 +352,11 @@ def extend(
     require_idle(before, Operation.EXTEND)
     size, count = scaled_size(before, flavour, storage, brokers)
     require_usable(size.storage, before.unit, count)
-    first = before.nodes[-1].id + 1
+    first = max(node.id for node in before.nodes) + 1
     new = range(first, first + count - len(before.nodes))
-    becomes_cluster = len(new) > 0 and before.zookeeper is None
+    # After an undo, a single broker already has ZooKeeper, but not the settings of a cluster.
+    is_single = before.zookeeper is None or len(before.broker_ids) == 1
+    becomes_cluster = len(new) > 0 and is_single
     if becomes_cluster:
         require_zookeeper()
     configs = read_listener_configs(folder.path, before) if new else {}
@@ -365,10 +368,13 @@ def extend(
             )
         everyone = folder.home.all()
         nodes = _more_nodes(current, new, everyone)
+        for node in nodes:
+            files.require_unused(folder.path, node)
         grown = replace(current, nodes=[*current.nodes, *nodes])
         taken = ports.taken_by([*everyone, grown])
-        zookeeper = ports.first_zookeeper(taken, current) if becomes_cluster else None
-        if zookeeper is not None:
+        zookeeper = None
+        if becomes_cluster:
+            zookeeper = current.zookeeper or ports.first_zookeeper(taken, current)
             taken.add(zookeeper)
         listeners = plan_external_listeners(
             current, configs, nodes, taken, public=public, cross=cross, folder=folder.path

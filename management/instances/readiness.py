@@ -53,7 +53,7 @@ def _is_ready(folder: Folder, node: Node) -> bool:
 def _exited(folder: Folder) -> set[tuple[Path, str]]:
     """Return the pid file and the pid of each broker or ZooKeeper that no longer runs."""
     found = set()
-    for path in folder.path.glob("*.pid"):
+    for path in files.process_files(folder.path, ".pid"):
         with suppress(FileNotFoundError):
             pid = path.read_text()
             if path.stem != SUPERVISOR and pid and find(path) is None:

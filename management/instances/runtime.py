@@ -5,9 +5,7 @@ action may be interrupted at any point and is then run again.
 """
 
 import asyncio
-import shutil
 from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
 from typing import Final
 
 from msgspec.structs import replace
@@ -22,6 +20,7 @@ from kavka.management.instances import (
     ports,
     security,
     systemd,
+    undo,
 )
 from kavka.management.instances.connection import connect_to_instance, unregistered_brokers
 from kavka.management.instances.errors import InstanceError, RestartRefused, StartFailed
@@ -238,9 +237,9 @@ class InstanceRuntime:
         await self._processes.start_again(files.broker_program(self.folder.path, node))
 
     async def migrate_to_zookeeper(self, instance: Instance, port: int) -> None:
-        """Start ZooKeeper, and restart the standalone broker in cluster mode.
+        """Start ZooKeeper, and restart the single broker in cluster mode.
 
-        As the broker starts, it copies its local metadata to ZooKeeper.
+        As a standalone broker starts, it copies its local metadata to ZooKeeper.
         """
         work = instance.work
         assert work is not None and work.size is not None
@@ -249,7 +248,7 @@ class InstanceRuntime:
         await self._start_zookeeper(instance)
         self.folder.change(lambda current: replace(current, zookeeper=port))
         files.write_membership(self.folder.path, instance, node, work.size)
-        if files.is_standalone(self.folder.path, node):
+        if len(instance.nodes) == 1:  # otherwise this is a retry, and it has restarted before
             await self._processes.stop([node.name])
         await self._processes.start_again(files.broker_program(self.folder.path, node))
 
@@ -267,7 +266,7 @@ class InstanceRuntime:
 
         def with_it(current: Instance) -> Instance:
             nodes = current.nodes if node in current.nodes else [*current.nodes, node]
-            return replace(current, nodes=nodes)
+            return replace(current, nodes=sorted(nodes, key=lambda each: each.id))
 
         self.folder.change(with_it)
         await self._processes.start(files.broker_program(self.folder.path, node))
@@ -275,23 +274,39 @@ class InstanceRuntime:
         await security.inherit(self.folder.path, instance.nodes[0], node, listeners)
 
     async def remove(self, instance: Instance, node: Node) -> None:
-        """Remove a broker and its data. Raises InstanceError if it hosts partitions."""
+        """Remove a new broker and its data.
+
+        Raises InstanceError if any new broker hosts partitions, so that all are removed or none.
+        """
+        assert instance.work is not None and instance.work.before is not None
+        staying = instance.work.before.nodes
+        leaving = [each for each in instance.nodes if each not in staying]
+        ids = [broker for each in leaving for broker in each.of_all_brokers(each.id)]
         async with connect_to_instance(self.folder.path, instance) as cluster:
-            held = hosted_partitions(await list_topics(cluster), *node.of_all_brokers(node.id))
-        if held:
-            raise InstanceError(
-                tr(
-                    "Cannot remove %(name)s because it hosts partitions, such as %(partition)s. "
-                    "Move them with kavka reassign, or retry the scaling operation",
-                    name=node.name,
-                    partition=held[0],
-                )
-            )
+            topics = await list_topics(cluster)
+        if held := hosted_partitions(topics, *ids):
+            raise undo.refusal(self.folder, instance, topics, staying, held[0])
         await self._processes.stop([node.name])
-        await asyncio.to_thread(_delete, self.folder.path, node.name)
+        if node in leaving:  # otherwise it has never started
+            await self._unregister(replace(instance, nodes=staying), node)
+        await asyncio.to_thread(files.delete_broker, self.folder.path, node)
+        (self.folder.path / undo.PLAN).unlink(missing_ok=True)
         self.folder.change(
             lambda current: replace(current, nodes=[each for each in current.nodes if each != node])
         )
+
+    async def _unregister(self, remaining: Instance, node: Node) -> None:
+        async with connect_to_instance(self.folder.path, remaining) as cluster:
+            await undo.unregister(cluster, node.of_all_brokers(node.id))
+
+    async def return_to_single(self, instance: Instance, size: Size) -> None:
+        """Restart the broker with a single one's settings, after it failed to grow to ``size``."""
+        if instance.zookeeper is None:  # the scaling failed before it changed them
+            return
+        node = instance.nodes[0]
+        files.undo_membership(self.folder.path, instance, node, size)
+        await self._processes.stop([node.name])
+        await self._processes.start_again(files.broker_program(self.folder.path, node))
 
     async def raise_limits(self, instance: Instance, before: Size, size: Size) -> None:
         """Raise the flavour or the budget of an instance that grows from ``before`` to ``size``."""
@@ -323,9 +338,3 @@ class InstanceRuntime:
 
 def _taken(port: int) -> StartFailed:
     return StartFailed(tr("Port %(port)s is in use by another process", port=port))
-
-
-def _delete(folder: Path, name: str) -> None:
-    shutil.rmtree(folder / name, ignore_errors=True)
-    for path in folder.glob(f"{name}.*"):
-        path.unlink()

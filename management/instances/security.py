@@ -70,6 +70,11 @@ def write_credentials(folder: Path, login: Login) -> None:
         write_file(folder / name, text.encode(), PRIVATE)
 
 
+def internal_client_file(folder: Path) -> Path:
+    """Return the path of the client settings for the inter-broker listeners."""
+    return folder / _INTERNAL_CLIENT_FILE
+
+
 def client_settings(folder: Path, instance: Instance) -> dict[str, str]:
     """Return the client settings with which the supervisor connects to its brokers."""
     return {} if instance.user is None else _read(folder / _INTERNAL_CLIENT_FILE)

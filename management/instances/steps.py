@@ -70,10 +70,14 @@ def steps_of(runtime: InstanceRuntime, instance: Instance, work: PendingOperatio
             before, size = _sizes(work)
             new = [node for node in size.nodes if node not in before.nodes]
             # The limits need no undo, because raising them is the last step.
-            return [
+            steps = [
                 Step(tr("remove %(name)s", name=node.name), partial(runtime.remove, node=node))
                 for node in new
             ]
+            if work.zookeeper is not None:
+                back = partial(runtime.return_to_single, size=size)
+                steps.append(Step(tr("restart %(name)s", name=before.nodes[0].name), back))
+            return steps
         case Operation.CONFIGURE:
             return _configuration_steps(runtime, work)
         case Operation.DELETE:

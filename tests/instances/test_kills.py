@@ -88,7 +88,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Home]:
     monkeypatch.setattr(runtime, "hosted_partitions", lambda topics, broker: [])
     monkeypatch.setattr(runtime, "list_topics", nothing)
     monkeypatch.setattr(runtime, "alter_configs", nothing)
-    for method in ("configure", "raise_limits"):
+    for method in ("configure", "raise_limits", "_unregister"):
         monkeypatch.setattr(runtime.InstanceRuntime, method, nothing)
     monkeypatch.setattr(operations, "read_listener_configs", lambda *arguments: {})
     monkeypatch.setattr(operations, "wake", lambda folder: None)

@@ -294,6 +294,20 @@ def change_password(name: str, home: "Home", password_file: str | None) -> int:
     return 0
 
 
+def _way_out(folder: "Folder") -> str:
+    """Return the end of an error message, with the commands that end a failed scaling, if any."""
+    from kavka.management.instances.states import State
+    from kavka.management.instances.undo import extend_command
+
+    found = folder.try_read()
+    if found is None or found.state is not State.EXTENDEDFAILED:
+        return ""
+    return (
+        f". To resume the scaling, correct the fault and run: {extend_command(folder, '--retry')} "
+        f"; to undo it instead, run: {extend_command(folder, '--undo')}"
+    )
+
+
 def _run_on_each(home: "Home", names: Iterable[str], operation: str, *, no_wait: bool) -> int:
     """Run an operation, such as a restart, on each named instance, and return the exit code.
 
@@ -306,6 +320,7 @@ def _run_on_each(home: "Home", names: Iterable[str], operation: str, *, no_wait:
     status = 0
     started = []
     for name in names:
+        folder = None
         try:
             folder = home.find(name)
             submitted = operations.submit(
@@ -316,7 +331,8 @@ def _run_on_each(home: "Home", names: Iterable[str], operation: str, *, no_wait:
             )
             started.append((folder, submitted))
         except InstanceError as error:
-            print(f"kavka: {error}", file=sys.stderr)
+            way_out = "" if folder is None else _way_out(folder)
+            print(f"kavka: {error}{way_out}", file=sys.stderr)
             status = 1
     for folder, instance in () if no_wait else started:
         try:
@@ -444,6 +460,7 @@ def extend(
     which a firewall must admit.
     """
     from kavka.management.instances import operations
+    from kavka.management.instances.errors import InstanceError
     from kavka.management.instances.states import Operation
 
     if sum((flavour is not None, storage is not None, brokers is not None, retry, undo)) != 1:
@@ -468,7 +485,11 @@ def extend(
         click.echo(f"New addresses: {','.join(started.new_addresses)}")
         click.echo("Let their ports through the firewall, or clients on other machines will fail")
     if not no_wait:
-        follow(folder, started)
+        try:
+            follow(folder, started)
+        except InstanceError as error:
+            way_out = "" if undo else _way_out(folder)  # a refused undo has its own commands
+            raise click.ClickException(f"{error}{way_out}") from None
         click.echo(f"{started.name}: {folder.read().addresses}")
     return 0
 
