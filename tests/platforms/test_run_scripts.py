@@ -56,3 +56,32 @@ def test_a_broken_environment_is_named_and_kept(checkout, script):
     assert status == 1
     assert f"{checkout}/.venv has no working Python" in errors
     assert [each.name for each in (checkout / ".venv").iterdir()] == ["bin"]
+
+
+def make_old(path):
+    """Replace ``path`` with a Python that reports the version of macOS's."""
+    site = path.parent / "old-site"
+    site.mkdir()
+    (site / "sitecustomize.py").write_text("import sys; sys.version_info = (3, 9, 6)")
+    path.unlink()
+    path.write_text(f'#!/bin/sh\nPYTHONPATH={site} exec {PYTHON} "$@"\n')
+    path.chmod(0o755)
+
+
+def test_an_old_python_is_rejected_before_it_creates_the_environment(checkout, script):
+    make_old(checkout / "bin/python3")
+    status, errors = run(checkout, script)
+    assert status == 1
+    assert "needs Python 3.11 or newer, but python3 is" in errors
+    assert not (checkout / ".venv").exists()
+
+
+def test_an_old_environment_is_named_and_kept(checkout, script):
+    venv = checkout / ".venv"
+    subprocess.run([PYTHON, "-m", "venv", "--without-pip", venv], check=True)
+    make_old(venv / "bin/python")
+    before = sorted(venv.rglob("*"))
+    status, errors = run(checkout, script)
+    assert status == 1
+    assert f"Delete or rename {venv}" in errors
+    assert [each for each in before if not each.exists()] == []
