@@ -85,3 +85,14 @@ def test_an_old_environment_is_named_and_kept(checkout, script):
     assert status == 1
     assert f"Delete or rename {venv}" in errors
     assert [each for each in before if not each.exists()] == []
+
+
+def test_wheels_are_preferred_to_newer_sources(checkout, script):
+    python = checkout / ".venv/bin/python"
+    python.parent.mkdir(parents=True)
+    python.write_text(
+        '#!/bin/sh\ncase "$*" in\n*config*) echo no-index ;;\n'
+        '*install*) echo "$*" >&2; exit 1 ;;\nesac\n'
+    )
+    python.chmod(0o755)
+    assert "--prefer-binary" in run(checkout, script)[1]
