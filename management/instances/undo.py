@@ -45,9 +45,16 @@ def refusal(
     connection = ["--bootstrap-server", f"{instance.inter_broker_host(first)}:{first.brokers}"]
     if instance.user is not None:
         connection += ["--command-config", str(security.internal_client_file(folder.path))]
-    retry, undo = extend_command(folder, "--retry"), extend_command(folder, "--undo")
-    if stranded := [topic.name for topic in topics if _is_stranded(topic, ids)]:
-        deletions = [["kavka", "topics", "delete", f"--topic={each}"] for each in stranded]
+    stranded = [topic.name for topic in topics if _is_stranded(topic, ids)]
+    steps = [["kavka", "topics", "delete", f"--topic={name}"] for name in stranded]
+    if moves := _moves((topic for topic in topics if topic.name not in stranded), staying):
+        plan = folder.path / PLAN
+        write_file(plan, json.dumps({"version": 1, "partitions": moves}).encode())
+        steps.append(["kavka", "reassign", "execute", f"--reassignment-json-file={plan}", "--wait"])
+    lines = [shlex.join(step + connection) for step in steps]
+    commands = " && ".join([*lines, extend_command(folder, "--undo")])
+    retry = extend_command(folder, "--retry")
+    if stranded:
         return InstanceError(
             tr(
                 "Cannot undo the scaling, because only stopped new brokers have some partitions of "
@@ -55,14 +62,9 @@ def refusal(
                 "delete these topics instead, run: %(commands)s",
                 topics=", ".join(stranded),
                 retry=retry,
-                commands=" && ".join(
-                    [*(shlex.join(each + connection) for each in deletions), undo]
-                ),
+                commands=commands,
             )
         )
-    plan = folder.path / PLAN
-    write_file(plan, json.dumps({"version": 1, "partitions": _moves(topics, staying)}).encode())
-    move = ["kavka", "reassign", "execute", "--reassignment-json-file", str(plan), "--wait"]
     return InstanceError(
         tr(
             "Cannot undo the scaling, because a new broker hosts partitions, such as "
@@ -70,7 +72,7 @@ def refusal(
             "them to the other brokers instead, run: %(commands)s",
             partition=partition,
             retry=retry,
-            commands=f"{shlex.join(move + connection)} && {undo}",
+            commands=commands,
         )
     )
 
