@@ -85,4 +85,5 @@ def test_there_is_no_other_writer():
         "kavka/runtime/atomic_file.py",
         "storage/fs.py",  # the logs' own files
         "kavka/runtime/platform/files.py",  # the sync calls behind both
+        "kavka/runtime/platform/owners.py",  # and their creation of a file
     }
