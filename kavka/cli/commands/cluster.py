@@ -267,7 +267,8 @@ def up(
     """Run ZooKeeper and several brokers until interrupted.
 
     The command writes a properties file for each broker to --dir. Existing files are reused, so you
-    can edit them; to start with new ones, use a different --dir.
+    can edit them; to start with new ones, use a different --dir. A directory with another
+    ZooKeeper's files is refused.
 
     For a cluster that runs in the background, restarts after a crash and can be scaled up, use
     kavka instance create.
