@@ -30,9 +30,8 @@ FILES = """
     report-2024 to-delete gone-stray notes.tmp notes.deleted metadata.db.bak
     backup-1/database.sql photos-2024/draft.tmp photos-2024/old.deleted logs-2024-01/a.log
     copies-3/orders-0/data supervisor.conf supervisor-old/notes notes.log notes.pid
-    broker-2.notes snapshots/1.json ca.crt.old tls-1.pem tls-2.pem tls-3.pem tls-4.pem tls-5.pem
-    tls-6.pem tls-7.pem tls-8.pem tls-9.pem tls-mine.keystore.pem .hidden
-""".split()  # noqa: SIM905 - a list would take 35 lines
+    broker-2.notes snapshots/1.json ca.crt.old tls-mine.keystore.pem .hidden
+""".split()  # noqa: SIM905 - a list would take a line for each
 
 
 class Foreign:
@@ -140,6 +139,7 @@ def log_directory(root: Path, foreign: Foreign) -> None:
 
 def uploaded_certificates(root: Path, foreign: Foreign) -> None:
     data = foreign.fill(root / "data")
+    foreign.add(*(data / f"tls-{number}.pem" for number in range(100)))  # the newest few are kept
     (root / "password").write_text("Secret-password-9")
     succeeds(f"certs generate --dir {root}/certs --password-file {root}/password")
     upload = Upload((root / "certs/server.keystore.jks").read_bytes(), "Secret-password-9")
