@@ -7,7 +7,6 @@ conditional on the entry's version, so the previous console can no longer write 
 """
 
 import asyncio
-import secrets
 import time
 from collections.abc import Callable, Collection
 from contextlib import suppress
@@ -21,7 +20,7 @@ from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import ConsoleUser
 from kavka.management.problems import Problem
 from kavka.management.store import Store
-from kavka.management.tasks.export_files import NAME_BYTES, export_files
+from kavka.management.tasks.export_files import export_files, is_ambiguous, new_task_name
 from kavka.management.tasks.job import Job, Task, TaskCancelled, TaskFailure, TaskTakenOver
 from kavka.management.tasks.kinds import BROKER_SETTINGS, KINDS, SETTING, kind_of
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -90,7 +89,7 @@ class TaskEngine:
         name.
         """
         await self._enforce_limits()
-        name = secrets.token_hex(NAME_BYTES)
+        name = new_task_name()
         now = int(time.time() * _MS)
         task = Task(
             kind=kind,
@@ -239,7 +238,12 @@ class TaskEngine:
             # heartbeats, so a task without heartbeats need not be an orphan.
             self._seen.clear()
             return
-        await asyncio.to_thread(self._sweep, lambda name: not self._has_file(found.get(name)))
+
+        def is_left_over(name: str) -> bool:
+            is_ours = name in found or not is_ambiguous(name)
+            return is_ours and not self._has_file(found.get(name))
+
+        await asyncio.to_thread(self._sweep, is_left_over)
         now = asyncio.get_running_loop().time()
         others = {
             name

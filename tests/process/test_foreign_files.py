@@ -27,6 +27,7 @@ from tests.support.zookeeper import require_zookeeper
 SEGMENT = f"{0:020}.log"
 FILES = """
     export-orders.jsonl export-2024.csv export-0123456789ab.txt export-old/notes
+    export-202401311200.csv
     report-2024 to-delete gone-stray notes.tmp notes.deleted metadata.db.bak
     backup-1/database.sql photos-2024/draft.tmp photos-2024/old.deleted logs-2024-01/a.log
     copies-3/orders-0/data supervisor.conf supervisor-old/notes notes.log notes.pid
@@ -112,7 +113,10 @@ def log_directory(root: Path, foreign: Foreign) -> None:
         succeeds(f"topics create backup --partitions 1 {at}")
         assert f"{data}/backup-1 is not" in fails(f"topics alter backup --partitions 2 {at}")
         succeeds(f"topics delete backup {at}")
+        left_over = data / "export-0123456789ab.csv"
+        left_over.touch()
         assert Browser(broker.console).get("/").status == 200
+        wait_for("the console's sweep", lambda: not left_over.exists())
         succeeds(f"export orders --output {root}/orders.jsonl --console {broker.console}")
         fails(f"export orders --output {data}/export-orders.jsonl --console {broker.console}")
         succeeds(f"capacity show --console {broker.console}")
