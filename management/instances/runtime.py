@@ -280,20 +280,23 @@ class InstanceRuntime:
         """
         assert instance.work is not None and instance.work.before is not None
         staying = instance.work.before.nodes
-        leaving = [each for each in instance.nodes if each not in staying]
-        ids = [broker for each in leaving for broker in each.of_all_brokers(each.id)]
-        async with connect_to_instance(self.folder.path, instance) as cluster:
-            topics = await list_topics(cluster)
-        if held := hosted_partitions(topics, *ids):
-            raise undo.refusal(self.folder, instance, topics, staying, held[0])
-        await self._processes.stop([node.name])
-        if node in leaving:  # otherwise it has never started
+        if node in instance.nodes:  # otherwise it has never started
+            await self._require_no_replicas(instance, staying)
+            await self._processes.stop([node.name])
             await self._unregister(replace(instance, nodes=staying), node)
         await asyncio.to_thread(files.delete_broker, self.folder.path, node)
         (self.folder.path / undo.PLAN).unlink(missing_ok=True)
         self.folder.change(
             lambda current: replace(current, nodes=[each for each in current.nodes if each != node])
         )
+
+    async def _require_no_replicas(self, instance: Instance, staying: list[Node]) -> None:
+        leaving = [node for node in instance.nodes if node not in staying]
+        ids = [each for node in leaving for each in node.of_all_brokers(node.id)]
+        async with connect_to_instance(self.folder.path, instance) as cluster:
+            topics = await list_topics(cluster)
+        if held := hosted_partitions(topics, *ids):
+            raise undo.refusal(self.folder, instance, topics, staying, held[0])
 
     async def _unregister(self, remaining: Instance, node: Node) -> None:
         async with connect_to_instance(self.folder.path, remaining) as cluster:
