@@ -17,6 +17,7 @@ from typing import Final
 from kavka.config.limits import AUDIT_FILE_BYTES_MAX
 from kavka.runtime import platform
 from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
+from kavka.runtime.platform import open_file
 
 BROKER_AUDIT_FILE: Final = "audit.log"
 CONSOLE_AUDIT_FILE: Final = "audit-console.log"
@@ -117,7 +118,7 @@ class AuditFile(logging.Handler):
 
         if self._file >= 0:
             os.close(self._file)
-        self._file = platform.open_file(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
+        self._file = open_file(self._path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o600)
         self._has_new_name = True
         self._size = os.fstat(self._file).st_size
         directory, name = os.path.split(self._path)

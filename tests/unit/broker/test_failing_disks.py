@@ -224,11 +224,11 @@ def test_the_broker_logs_the_cause_and_stops_when_all_disks_fail(
         assert f"{tmp_path}/disk{disk} is offline: Input/output error" in last.getMessage()
 
 
-def test_a_file_in_the_place_of_a_partition_directory_is_named(
+def test_a_broken_link_in_the_place_of_a_partition_directory_is_named(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def test(harness: Harness) -> None:
-        Path(harness.paths[0], "t-0").touch()
+        Path(harness.paths[0], "t-0").symlink_to(tmp_path / "not-mounted")
         await harness.create("t", 1)
 
     run(tmp_path, Disks(), test)
