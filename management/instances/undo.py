@@ -78,9 +78,13 @@ def refusal(
 
 
 def _is_stranded(topic: Topic, staying: set[int]) -> bool:
-    return any(
-        each.leader is None and staying.isdisjoint(each.replicas) for each in topic.partitions
-    )
+    """Return whether only a new broker could lead one of a topic's partitions, and none does."""
+    for each in topic.partitions:
+        has_new_broker = not staying.issuperset(each.replicas)
+        may_recover = not staying.isdisjoint((*each.offline, *each.isr))
+        if each.leader is None and has_new_broker and not may_recover:
+            return True
+    return False
 
 
 def _moves(topics: Iterable[Topic], staying: Sequence[Node]) -> list[dict[str, object]]:

@@ -120,10 +120,19 @@ def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(hom
         with (folder.path / "broker-3.properties").open("a") as file:
             file.write("num.partitions=none\n")
         find(folder.path / "broker-3.pid").signal(signal.SIGKILL)
-        wait_for("the loss", lambda: "Leader: 3" not in client(folder, "topics describe").stdout)
-        refused = command(folder, "extend shop --undo")
-        assert "some partitions of alone." in refused.stderr
-        follow_advice(refused.stderr)
+
+        def refusal():
+            """Return the error once the brokers have noticed the loss."""
+            error = command(folder, "extend shop --undo").stderr
+            return "some partitions of alone." in error and error
+
+        wait_for("the loss", refusal)
+        plan = folder.path / "too-late.json"  # a move that cannot end
+        plan.write_text(
+            '{"version":1,"partitions":[{"topic":"alone","partition":0,"replicas":[1]}]}'
+        )
+        succeeds(client(folder, f"reassign execute --reassignment-json-file {plan}"))
+        follow_advice(wait_for("the same advice", refusal, 5))
     assert (folder.read().state, ids(folder)) == (State.RUNNING, [1, 2])
     assert succeeds(client(folder, "topics list")).split() == ["shared"]
 

@@ -7,6 +7,7 @@ import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.checkpoints import RECOVERY_POINTS
+from kavka.storage.directories.capacity_report import _removable
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.fs import FileSystem
 from tests.support.logs import append, read_values
@@ -126,3 +127,9 @@ def test_a_start_removes_the_links_of_deleted_partitions(tmp_path):
     disks.file(f"a-1.{UNIQUE}-delete").symlink_to(tmp_path / "gone")
     disks.run(disk_done)
     assert [*Path(disks.paths[0]).glob("a-*"), *(tmp_path / "volume").iterdir()] == []
+
+
+def test_only_deleted_partitions_count_as_space_that_will_be_freed(tmp_path):
+    for name in ("to-delete", "logs-to-delete/app.log", f"a-0.{UNIQUE}-delete/{BASE}.log"):
+        put(tmp_path / name)
+    assert _removable(FileSystem(), str(tmp_path)) == (tmp_path / "to-delete").stat().st_size
