@@ -25,12 +25,11 @@ def atomic_file(
     """
     directory = os.path.dirname(path)
     temporary = os.path.join(directory, f".kavka-{os.urandom(6).hex()}.part")
-    create = os.open if for_caller else platform.open_file
-    descriptor = create(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
+    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     try:
         with open(descriptor, "wb") as stream:
             if not for_caller:
-                platform.keep_owner(descriptor, path)
+                platform.set_owner(descriptor, temporary, replaces=path)
             yield stream
             stream.flush()
             platform.sync_data(descriptor)

@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 from kavka.management.instances.process import find
+from kavka.runtime import platform
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from tests.cluster.cluster_up import free_row
 from tests.instances.conftest import free_ports
@@ -220,6 +221,8 @@ def test_a_local_cluster_stays_its_owners(machine):
         ((0, 0o755), (USER, USER, 0o644), (USER, USER, 0o600)),
         ((0, 0o755), (0, USER, 0o640), (0, USER, 0o640)),
         ((0, 0o1777), (USER, USER, 0o600), (0, 0, 0o600)),  # anyone could have put it there
+        ((0, 0o777), (USER, USER, 0o600), (0, 0, 0o600)),
+        ((USER, 0o777), (USER, USER, 0o600), (USER, 0, 0o600)),
         ((USER, 0o1777), None, (0, 0, 0o600)),
     ],
 )
@@ -250,3 +253,56 @@ def test_root_keeps_its_files_if_it_could_not_use_them_otherwise(machine):
     limited = "setpriv --bounding-set=-fowner --inh-caps=-all"
     machine.run(f"{limited} kavka users set admin --set log.dirs=/var/lib/kavka")
     assert (machine.data / "metadata.db").stat().st_uid == 0
+
+
+@pytest.fixture
+def owners(monkeypatch) -> list[int]:
+    """The users that files are given to, even if only for a moment."""
+    given, fchown = [], os.fchown
+
+    def record(descriptor, user, group):
+        given.append(user)
+        fchown(descriptor, user, group)
+
+    monkeypatch.setattr(os, "fchown", record)
+    return given
+
+
+def test_a_key_that_is_kept_from_the_service_user_is_never_theirs(tmp_path, owners):
+    os.chown(tmp_path, USER, 0)
+    (tmp_path / "key").touch(PRIVATE)
+    write_file(tmp_path / "key", b"secret", PRIVATE)
+    assert USER not in owners  # the user could have opened it meanwhile
+
+
+@pytest.mark.parametrize("name", ["certs", "certs/clients", "link"])
+def test_a_directory_that_anyone_could_have_created_gets_no_new_secret(tmp_path, name):
+    shared = tmp_path / "tmp"
+    for each in (shared / "certs/clients", tmp_path / "home"):
+        each.mkdir(parents=True)
+    (shared / "link").symlink_to(tmp_path / "home")
+    for each in (shared / "certs", shared / "certs/clients", shared / "link", tmp_path / "home"):
+        os.lchown(each, USER, USER)
+    shared.chmod(0o1777)
+    write_file(shared / name / "key", b"secret", PRIVATE)
+    write_file(shared / name / "certificate", b"public")
+    found = [(shared / name / each).stat().st_uid for each in ("key", "certificate")]
+    assert found == [0, USER]
+
+
+def test_a_file_outside_the_users_directory_is_not_given_away(tmp_path, monkeypatch):
+    theirs, roots, link = tmp_path / "theirs", tmp_path / "roots", tmp_path / "link"
+    theirs.mkdir()
+    roots.mkdir()
+    os.chown(theirs, USER, USER)
+    link.symlink_to(theirs)
+    real_open = os.open
+
+    def open_while_the_link_leads_elsewhere(path, flags, *mode, **options):
+        if not flags & os.O_CREAT:
+            return real_open(path, flags, *mode, **options)
+        return real_open(roots / Path(path).name, flags, *mode, **options)
+
+    monkeypatch.setattr(os, "open", open_while_the_link_leads_elsewhere)
+    os.close(platform.open_file(link / ".lock", os.O_WRONLY | os.O_CREAT))
+    assert (roots / ".lock").stat().st_uid == 0

@@ -39,9 +39,9 @@ from kavka.runtime.platform.owners import (
     create_directory,
     create_for_owner,
     groups_of,
-    keep_owner,
     open_file,
     other_owner,
+    set_owner,
 )
 from kavka.runtime.platform.processes import (
     ProcessHandle,
@@ -120,7 +120,6 @@ __all__ = [
     "inodes",
     "is_cached",
     "is_on_btrfs",
-    "keep_owner",
     "limit_unsent",
     "load_into_cache",
     "lock_against_brokers",
@@ -143,6 +142,7 @@ __all__ = [
     "send_buffers",
     "send_file",
     "server_stop_signals",
+    "set_owner",
     "stop_signal_for",
     "sync_data",
     "sync_directory",

@@ -7,12 +7,16 @@ afterwards. Two rules ensure that:
 * What root creates in another user's directory belongs to that user.
 * A file that root replaces keeps its owner.
 
-Neither holds in a shared directory such as ``/tmp``, where any user could claim a name.
+Where anyone can write, any user could claim a name to get root's secrets. So neither rule holds in
+``/tmp``, nor the second in a directory with mode 777, nor the first for a private file in a user's
+``/tmp/certs``.
 """
 
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final, NamedTuple, TypeAlias
 
 from kavka.runtime.platform.files import HAS_POSIX_FILES
@@ -46,21 +50,19 @@ def open_file(path: AnyPath, flags: int, mode: int = 0o666) -> int:
 
     This also works as the ``opener`` of ``open``.
     """
-    owner = _heir(path) if flags & os.O_CREAT else None
-    if owner is None:
+    if not flags & os.O_CREAT or not _is_in_others_directory(path):
         return os.open(path, flags, mode)
     try:
         descriptor = os.open(path, flags | os.O_EXCL, mode)
     except FileExistsError:  # it may be a link to any file, which must not change its owner
         return os.open(path, flags, mode)
-    with suppress(OSError):  # a volume without owners
-        os.fchown(descriptor, *owner)
+    set_owner(descriptor, path)
     return descriptor
 
 
 def create_for_owner(path: AnyPath) -> None:
     """Create a missing file for the directory's owner, before a library would create it."""
-    if _heir(path) is not None:
+    if _is_in_others_directory(path):
         with suppress(OSError):  # it exists, or the library reports the error
             os.close(open_file(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644))
 
@@ -68,24 +70,34 @@ def create_for_owner(path: AnyPath) -> None:
 def create_directory(path: AnyPath, mode: int = 0o777) -> None:
     """Do what ``os.mkdir`` does, but give the directory to its parent's owner."""
     os.mkdir(path, mode)
-    if (owner := _heir(path)) is not None:
-        with suppress(OSError):  # a volume without owners
-            os.lchown(path, *owner)
+    if _is_in_others_directory(path):
+        with suppress(OSError), _opened_directory(path) as descriptor:  # it may be gone again
+            set_owner(descriptor, path)
 
 
-def keep_owner(descriptor: int, replaced: AnyPath) -> None:
-    """Give a new file the owner and group of the file that it is about to replace, if any."""
-    if not _is_root() or _is_shared(_parent(replaced)):
+def set_owner(descriptor: int, path: AnyPath, replaces: "AnyPath | None" = None) -> None:
+    """Give the file that root has just created at ``path`` to the user who needs it, if any.
+
+    ``replaces`` is the file in the same directory whose place it will take.
+    """
+    if not _is_root() or not _may_give_away():
         return
-    with suppress(OSError):  # there is no such file, or the volume has no owners
-        old = os.stat(replaced)
-        if not _may_give_away():
+    # A user can swap a directory for a link at any time. So hold the directory open, and check
+    # that the new file is in it. Errors come from that, or from a volume without owners.
+    with suppress(OSError), _opened_directory(_parent(path)) as parent:
+        new, directory = os.fstat(descriptor), os.fstat(parent)
+        is_inside = os.path.samestat(new, os.lstat(_name(path), dir_fd=parent))
+        if not is_inside or directory.st_mode & stat.S_ISVTX:
             return
-        os.fchown(descriptor, old.st_uid, old.st_gid)
-        readers = old.st_mode & (stat.S_IRGRP | stat.S_IROTH)
-        is_shared_by_group = old.st_uid == 0 and old.st_gid != 0 and readers == stat.S_IRGRP
-        if is_shared_by_group:  # as in root:kavka with mode 640
-            os.fchmod(descriptor, stat.S_IMODE(os.fstat(descriptor).st_mode) | stat.S_IRGRP)
+        old = None
+        if replaces is not None and not directory.st_mode & stat.S_IWOTH:
+            with suppress(OSError):  # there is no such file
+                old = os.stat(_name(replaces), dir_fd=parent)
+        is_private = not new.st_mode & stat.S_IROTH
+        if old is not None:
+            _copy_owner(old, descriptor)
+        elif directory.st_uid != 0 and not (is_private and _is_claimed(_parent(path))):
+            os.fchown(descriptor, directory.st_uid, directory.st_gid)
 
 
 def groups_of(owner: Owner) -> list[int]:
@@ -111,24 +123,43 @@ def become(owner: Owner) -> None:
         os.chdir("/")
 
 
-def _heir(path: AnyPath) -> Owner | None:
-    """Return the owner that a new entry at ``path`` must get, or None to leave it as it is."""
-    if not _is_root():
-        return None
-    parent = _parent(path)
-    owner = other_owner(parent)
-    return None if owner is None or _is_shared(parent) else owner
+def _is_in_others_directory(path: AnyPath) -> bool:
+    return _is_root() and other_owner(_parent(path)) is not None
+
+
+def _copy_owner(old: os.stat_result, descriptor: int) -> None:
+    os.fchown(descriptor, old.st_uid, old.st_gid)
+    readers = old.st_mode & (stat.S_IRGRP | stat.S_IROTH)
+    is_shared_by_group = old.st_uid == 0 and old.st_gid != 0 and readers == stat.S_IRGRP
+    if is_shared_by_group:  # as in root:kavka with mode 640
+        os.fchmod(descriptor, stat.S_IMODE(os.fstat(descriptor).st_mode) | stat.S_IRGRP)
+
+
+def _is_claimed(directory: str) -> bool:
+    """Return whether a path leads through a user's entry of a directory that anyone can write."""
+    given = Path(directory).absolute()
+    for path in (given, given.resolve()):
+        for entry in (path, *path.parents):
+            if entry.parent.stat().st_mode & stat.S_IWOTH and entry.lstat().st_uid != 0:
+                return True
+    return False
+
+
+@contextmanager
+def _opened_directory(path: AnyPath) -> Iterator[int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 def _parent(path: AnyPath) -> str:
-    return os.path.dirname(os.path.normpath(path)) or "."
+    return str(Path(path).parent)
 
 
-def _is_shared(directory: str) -> bool:
-    try:
-        return bool(os.stat(directory).st_mode & stat.S_ISVTX)
-    except OSError:
-        return True
+def _name(path: AnyPath) -> str:
+    return Path(path).name
 
 
 def _is_root() -> bool:
