@@ -172,7 +172,7 @@ def create(
         if instance.is_managed:
             instance = managed.place(instance, others)
         folder = home.folder(instance.id)
-        folder.write(instance)
+        folder.write(instance, is_new=True)
         if spec.login is not None:
             keep_login(folder.path, spec.login)
     wake(folder)

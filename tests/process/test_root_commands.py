@@ -306,3 +306,16 @@ def test_a_file_outside_the_users_directory_is_not_given_away(tmp_path, monkeypa
     monkeypatch.setattr(os, "open", open_while_the_link_leads_elsewhere)
     os.close(platform.open_file(link / ".lock", os.O_WRONLY | os.O_CREAT))
     assert (roots / ".lock").stat().st_uid == 0
+
+
+def test_root_creates_an_instance_in_an_empty_directory_of_another_user(machine):
+    folder, private = machine.data / "instances/shop", machine.root / "private"
+    folder.mkdir(parents=True)  # such as a mount point
+    os.chown(folder, USER, USER)
+    private.mkdir(0o700)
+    (private / "venv").symlink_to(sys.prefix)
+    create = f"instance create shop --brokers 1 --unit MB --port {free_ports()}"
+    try:
+        machine.run(f"{private}/venv/bin/python -m kavka {create}")
+    finally:
+        machine.run("kavka instance delete shop --confirm shop")
