@@ -174,6 +174,20 @@ def confirm_start(home: Path, pid: int, port: int) -> bool:
     return True
 
 
+def _user(home: Path, arguments: Sequence[str]) -> platform.Owner | None:
+    """Return the user as whom root runs the server, so that its data stays that user's.
+
+    Root runs it itself if that user cannot reach Java, ZooKeeper or ``home``.
+    """
+    owner = platform.other_owner(home / "data" / "version-2")  # who has run the server before
+    if owner is None:
+        return None
+    first_jar = Path(arguments[arguments.index("-cp") + 1].partition(":")[0])
+    needed = [arguments[0], first_jar.parent, home / _CONFIG]
+    listing = subprocess.run(["/bin/ls", *needed], capture_output=True, **as_user(owner))
+    return None if listing.returncode else owner
+
+
 def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
     """Start the server in ``home`` as a child process, and wait until it responds.
 
@@ -181,8 +195,6 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
     fails to start.
     """
     arguments, log = command(home), home / "zookeeper.log"
-    # Java creates this directory, so it shows who has run the server before.
-    owner = platform.other_owner(home / "data" / "version-2")
     with open(log, "ab", opener=platform.open_file) as output:
         process = subprocess.Popen(
             arguments,
@@ -192,7 +204,7 @@ def start(home: Path, port: int) -> "subprocess.Popen[bytes]":
             env=children.environment(),
             # on Ctrl-C, it must keep running until the brokers have stopped
             start_new_session=True,
-            **as_user(owner),
+            **as_user(_user(home, arguments)),
         )
     deadline = time.monotonic() + START_SECONDS
     cause = None

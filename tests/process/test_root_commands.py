@@ -319,3 +319,12 @@ def test_root_creates_an_instance_in_an_empty_directory_of_another_user(machine)
         machine.run(f"{private}/venv/bin/python -m kavka {create}")
     finally:
         machine.run("kavka instance delete shop --confirm shop")
+
+
+@needs_zookeeper
+def test_root_runs_a_local_cluster_that_its_owner_cannot_reach(machine):
+    line = f"cluster up --brokers 1 --base-port {free_row(1)} --zookeeper-port {free_port()}"
+    machine.start(line, "The cluster is ready", **SERVICE)
+    machine.stop()
+    machine.root.chmod(0o700)  # as after a copy to root's home
+    machine.start(line, "The cluster is ready")
