@@ -46,7 +46,9 @@ def refusal(
     if instance.user is not None:
         connection += ["--command-config", str(security.internal_client_file(folder.path))]
     stranded = [topic.name for topic in topics if _is_stranded(topic, ids)]
-    steps = [["kavka", "topics", "delete", f"--topic={name}"] for name in stranded]
+    # Once its topic is gone, a name counts as a pattern, which must not match another topic.
+    patterns = [name.replace(".", "[.]") for name in stranded]
+    steps = [["kavka", "topics", "delete", f"--topic={each}"] for each in patterns]
     if moves := _moves((topic for topic in topics if topic.name not in stranded), staying):
         plan = folder.path / PLAN
         write_file(plan, json.dumps({"version": 1, "partitions": moves}).encode())

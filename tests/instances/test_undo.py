@@ -115,8 +115,8 @@ def test_the_printed_commands_lead_out_if_a_new_broker_has_replicas(home, tmp_pa
 def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(home):
     folder = created(home, "shop", brokers=2, max_brokers=4)
     with failed_scaling(folder, 4):
-        succeeds(client(folder, "topics create alone --replica-assignment 3"))
-        succeeds(client(folder, "topics create shared --replica-assignment 3:1"))
+        succeeds(client(folder, "topics create orders.eu --replica-assignment 3"))
+        succeeds(client(folder, "topics create orders-eu --replica-assignment 3:1"))
         with (folder.path / "broker-3.properties").open("a") as file:
             file.write("num.partitions=none\n")
         find(folder.path / "broker-3.pid").signal(signal.SIGKILL)
@@ -124,17 +124,20 @@ def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(hom
         def refusal():
             """Return the error once the brokers have noticed the loss."""
             error = command(folder, "extend shop --undo").stderr
-            return "some partitions of alone." in error and error
+            return "some partitions of orders.eu." in error and error
 
         wait_for("the loss", refusal)
         plan = folder.path / "too-late.json"  # a move that cannot end
         plan.write_text(
-            '{"version":1,"partitions":[{"topic":"alone","partition":0,"replicas":[1]}]}'
+            '{"version":1,"partitions":[{"topic":"orders.eu","partition":0,"replicas":[1]}]}'
         )
         succeeds(client(folder, f"reassign execute --reassignment-json-file {plan}"))
-        follow_advice(wait_for("the same advice", refusal, 5))
+        advice = wait_for("the same advice", refusal, 5)
+        follow_advice(advice)
     assert (folder.read().state, ids(folder)) == (State.RUNNING, [1, 2])
-    assert succeeds(client(folder, "topics list")).split() == ["shared"]
+    with pytest.raises(AssertionError):  # the line is run again, and --topic takes a pattern
+        follow_advice(advice)
+    assert succeeds(client(folder, "topics list")).split() == ["orders-eu"]
 
 
 def test_a_new_broker_gets_an_unused_id_if_the_stored_ones_are_out_of_order(instance):
