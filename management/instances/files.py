@@ -198,8 +198,7 @@ def require_unused(folder: Path, node: Node) -> None:
     """Raise InstanceError if :func:`delete_broker` would take a user's files for a new broker's."""
     directory = folder / node.name
     is_kept = directory.is_symlink()
-    is_log_directory = (directory / ".lock").exists()
-    if not (is_kept or is_log_directory) and (found := foreign_entry(directory)) is not None:
+    if not is_kept and (found := foreign_entry(directory)) is not None:
         raise InstanceError(
             tr(
                 "%(name)s needs an empty directory, but %(path)s exists. Move that away",

@@ -228,14 +228,14 @@ def instance_home(root: Path, foreign: Foreign) -> None:
     succeeds(create("volume"))
     try:
         foreign.fill(volume)
-        foreign.add(volume / "broker-2/notes")
+        foreign.add(volume / "broker-2/.lock", volume / "broker-2/notes")  # a copy of broker-1
         os.truncate(volume / "notes.log", files.INSTANCE_LOG_BYTES_MAX + 1)
         files.rotate_logs(volume)
         assert not (volume / "notes.log.1").exists()
         (volume / "notes.log").write_text("the user's notes.log")
         succeeds(f"instance restart volume --home {home.path}")
         require_zookeeper()
-        assert "broker-2/notes" in fails(f"instance extend volume --brokers 2 --home {home.path}")
+        assert "broker-2/.lock" in fails(f"instance extend volume --brokers 2 --home {home.path}")
         assert home.folder("volume").read().state is State.RUNNING
         foreign.check()
     finally:
