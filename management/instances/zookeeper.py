@@ -183,7 +183,7 @@ def _user(home: Path, arguments: Sequence[str]) -> platform.Owner | None:
     if owner is None:
         return None
     first_jar = Path(arguments[arguments.index("-cp") + 1].partition(":")[0])
-    needed = [arguments[0], first_jar.parent, home / _CONFIG]
+    needed = [Path(arguments[0]), first_jar.parent, home / _CONFIG]
     listing = subprocess.run(["/bin/ls", *needed], capture_output=True, **as_user(owner))
     return None if listing.returncode else owner
 
