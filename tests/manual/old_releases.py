@@ -1,7 +1,7 @@
-"""A lint that keeps passages about earlier releases of Kavka in ``docs/upgrade.md``.
+"""A lint that keeps passages about earlier releases of Kavka in the upgrade notes.
 
 It finds release numbers, and phrases such as "older brokers". Other pages may have them only in a
-link to that page. Write a release of Kafka with that name, as in "Kafka 0.10".
+link to those notes. Write a release of Kafka with that name, as in "Kafka 0.10".
 ``python -m tests.lint`` runs it.
 """
 
@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from tests.manual.blocks import PAGES, ROOT
 
 UPGRADES = "docs/upgrade.md"
+OLDER_RELEASES = "docs/reference/older-releases.md"
 
 # The headings of the sections that need to mention releases, by page.
 EXEMPT = {
@@ -22,7 +23,7 @@ EXEMPT = {
     "docs/reference/chaos.md": "Seeds of earlier releases",
 }
 
-_LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*upgrade\.md[^)]*\)"
+_LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*(?:upgrade|older-releases)\.md[^)]*\)"
 _LINK_TARGET = r"\]\([^)]*\)"
 _CODE = r"(?s:```.*?```)|`[^`]*`"
 _RELEASE_OF_KAFKA = r"\bKafka(\s+version, such as)?\s+0\.[\d.]+"  # both products have a 0.10
@@ -55,7 +56,7 @@ def main() -> int:
     status = 0
     for page in PAGES:
         name = page.relative_to(ROOT).as_posix()
-        if name == UPGRADES:
+        if name in (UPGRADES, OLDER_RELEASES):
             continue
         for line, words in mentions(page.read_text(encoding="utf-8"), EXEMPT.get(name, "")):
             print(f"{name}:{line}: {words!r}: passages about earlier releases belong in {UPGRADES}")
