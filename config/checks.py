@@ -7,8 +7,8 @@ from kavka.config import profiles
 from kavka.config.broker_values import BrokerValues
 from kavka.config.listeners import ALL_INTERFACES
 from kavka.config.option import ConfigError
-from kavka.config.options import bound_names
-from kavka.config.security_table import INTER_BROKER_MECHANISMS
+from kavka.config.options import LISTENER_PREFIX, bound_names
+from kavka.config.security_table import INTER_BROKER_MECHANISMS, MECHANISMS
 
 _MIB = 1024 * 1024
 
@@ -29,6 +29,7 @@ def check(config: BrokerValues) -> None:
     _check_identity(config)
     _check_log(config)
     _check_listeners(config)
+    _check_enabled_mechanisms(config)
     _check_sasl_required(config)
     _check_connections(config)
     _check_replication(config)
@@ -145,6 +146,23 @@ def _check_listeners(config: BrokerValues) -> None:
         f"Brokers cannot authenticate to each other with {mechanism}: set "
         f"sasl.mechanism.inter.broker.protocol to one of {', '.join(INTER_BROKER_MECHANISMS)}",
     )
+
+
+def _check_enabled_mechanisms(config: BrokerValues) -> None:
+    """Check the mechanisms of each SASL listener. As in Kafka, an unused value can be any text."""
+    setting = "sasl.enabled.mechanisms"
+    for endpoint in config.listeners:
+        if not endpoint.protocol.startswith("SASL_"):
+            continue
+        is_prefixed = config.is_set_for_listener(endpoint.name, setting)
+        name = f"{LISTENER_PREFIX}{endpoint.name.lower()}.{setting}" if is_prefixed else setting
+        mechanisms = tuple(config.get_list(name))
+        _require(
+            "GSSAPI" not in mechanisms,
+            name,
+            f"Kerberos is not supported, so remove GSSAPI from {name}",
+        )
+        MECHANISMS.check(name, mechanisms)
 
 
 def _check_sasl_required(config: BrokerValues) -> None:

@@ -69,6 +69,12 @@ def why_unused(
             "it only applies to listeners with the protocol SSL; for SASL_SSL, set "
             f"{LISTENER_PREFIX}<listener>.{name}"
         )
+    if name == "sasl.enabled.mechanisms":
+        # If a listener used an unsupported mechanism, the configuration would be invalid.
+        named = listener_value("", name)
+        assert isinstance(named, tuple)
+        unsupported = ", ".join(each for each in named if each not in MECHANISMS.words)
+        return f"a SASL listener that used it would refuse {unsupported}" if unsupported else None
     setting = base_name(name)
     if setting is None:
         return None

@@ -198,8 +198,6 @@ def _hint(option: Option, setting: Setting) -> str:
         return "; write it without quotes"
     if value[:1] in ("$", "<", "{", "%"):
         return "; it looks like a placeholder that was not substituted"
-    if option.name == "sasl.enabled.mechanisms" and "GSSAPI" in value:
-        return "; Kerberos is not supported, so remove GSSAPI"
     if isinstance(option.valid, (OneOf, Pattern)):
         return ""  # their messages already list the valid values
     return f"; it must be {option.expected}"

@@ -98,13 +98,11 @@ _ROWS: Final[tuple[_Row, ...]] = (
     ("ssl.principal.mapping.rules", LIST, ("DEFAULT",), None, LOW, FIXED,
      "Rules that map a certificate's distinguished name to a user name (KIP-371)."),
 
-    # SASL
-    ("sasl.enabled.mechanisms", LIST, ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"), MECHANISMS,
+    # SASL. The mechanisms are checked where a listener uses them, in checks.py.
+    ("sasl.enabled.mechanisms", LIST, ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"), None,
      MEDIUM, BROKER,
-     "SASL mechanisms that clients can use."),
-    ("sasl.mechanism.inter.broker.protocol", STRING, "SCRAM-SHA-512",
-     OneOf(*INTER_BROKER_MECHANISMS, "OAUTHBEARER", "GSSAPI"), MEDIUM,
-     BROKER,
+     f"SASL mechanisms that clients can use, from {', '.join(MECHANISMS.words)}."),
+    ("sasl.mechanism.inter.broker.protocol", STRING, "SCRAM-SHA-512", None, MEDIUM, BROKER,
      "SASL mechanism between brokers, with the credentials from that mechanism's "
      "sasl.jaas.config. A cluster needs PLAIN or SCRAM. A standalone broker does not use it."),
     ("sasl.jaas.config", PASSWORD, None, None, MEDIUM, BROKER,

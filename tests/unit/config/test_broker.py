@@ -317,3 +317,27 @@ def test_inter_broker_sasl_requires_plain_or_scram() -> None:
     with pytest.raises(ConfigError, match="cannot authenticate to each other with OAUTHBEARER"):
         BrokerConfig(cluster)
     BrokerConfig({name: "GSSAPI", "zookeeper.connect": "z"})  # PLAINTEXT does not use the mechanism
+
+
+@pytest.mark.parametrize("value", ["PLAINTEXT", "plain", ""])
+def test_an_inter_broker_mechanism_is_refused_only_where_it_is_used(value: str) -> None:
+    unused = {"sasl.mechanism.inter.broker.protocol": value}
+    sasl = {"listeners": "SASL_PLAINTEXT://:1", "security.inter.broker.protocol": "SASL_PLAINTEXT"}
+    BrokerConfig({**unused, "zookeeper.connect": "z"})
+    BrokerConfig({**unused, **sasl})
+    with pytest.raises(ConfigError, match="cannot authenticate to each other"):
+        BrokerConfig({**unused, **sasl, "zookeeper.connect": "z"})
+
+
+@pytest.mark.parametrize("value", ["GSSAPI", "PLAIN,PLAINTEXT"])
+def test_enabled_mechanisms_are_refused_only_where_they_are_used(value: str) -> None:
+    name = "sasl.enabled.mechanisms"
+    sasl = {"listeners": "PLAINTEXT://:1,SASL_PLAINTEXT://:2"}
+    plaintext = BrokerConfig({name: value})
+    assert value.split(",")[-1] in str(plaintext.why_unused(name))
+    BrokerConfig({**sasl, name: value, f"listener.name.sasl_plaintext.{name}": "PLAIN"})
+    BrokerConfig({**sasl, f"listener.name.controller.{name}": value})
+    with pytest.raises(ConfigError, match=name):
+        BrokerConfig({**sasl, name: value})
+    with pytest.raises(ConfigError, match=name):
+        plaintext.with_dynamic({}, sasl)

@@ -295,9 +295,9 @@ def test_built_in_classes_are_accepted(assignment: str) -> None:
 
 
 def test_unsupported_authentication_gets_advice() -> None:
-    for prefix in ("", "listener.name.x."):
+    for prefix in ("", "listener.name.sasl_ssl."):
         assert "remove GSSAPI" in error_message(
-            None, None, f"{prefix}sasl.enabled.mechanisms=GSSAPI"
+            None, None, "listeners=SASL_SSL://:1", f"{prefix}sasl.enabled.mechanisms=GSSAPI"
         )
     handler = "listener.name.x.plain.sasl.server.callback.handler.class"
     assert f"leave {handler} unset" in error_message(None, None, f"{handler}=com.example.Ldap")

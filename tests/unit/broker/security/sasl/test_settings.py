@@ -27,7 +27,7 @@ def test_mechanisms_of_a_listener() -> None:
     with pytest.raises(ConfigError, match="is empty"):
         settings.enabled_mechanisms(config(sasl_enabled_mechanisms=""), "X")
     with pytest.raises(ConfigError, match="String must be one of"):
-        config(sasl_enabled_mechanisms="GSSAPI")
+        config(listeners="SASL_SSL://:1", sasl_enabled_mechanisms="DIGEST-MD5")
 
 
 def test_the_jaas_line_of_a_mechanism() -> None:
