@@ -16,6 +16,7 @@ from kavka.testing import Kavka
 from tests.java import run_tool
 from tests.support.broker_process import free_port, wait_for
 
+_AUTHORIZER = "kafka.security.authorizer.AclAuthorizer"
 _PLAN = '{"partitions": [{"topic": "my orders", "partition": 0, "replicas": [1], "offset": 1}]}'
 
 
@@ -51,6 +52,12 @@ def address():
         ("cub kafka-ready -b {address} 2 3", 1, "Expected 2 brokers but found only 1"),
         ("kafka-configs --zookeeper z --alter --user a --add-config SCRAM-1=x", 1, "SCRAM cred"),
         ("kafka-storage format -t a -c /etc/kafka/kafka.properties -S x", 1, "must have the form"),
+        ("kafka-storage format -t a -c file -I 1@a:1:x,2@b:1:y", 1, "cannot join a KRaft quorum"),
+        ("kafka-topics --bootstrap {address} --list --force", 0, "Ignoring --force, which has no"),
+        ("kafka-cluster list-endpoints -b {address} --include-fenced-brokers", 0, "Ignoring --inc"),
+        ("kafka-consumer-groups --bootstrap {address} --new-consumer --list", 0, "Ignoring --new"),
+        ("cub kafka-ready -b {address} -s PLAINTEXT 1 20", 0, "Ignoring -s"),
+        ("kafka-run-class org.apache.kafka.tools.ConfigCommand --version", 0, "(Kavka)"),
     ],
 )
 def test_scripts(address, capsys, line, code, output):
@@ -72,6 +79,46 @@ def test_only_scripts_fail_like_kafkas_tools(address, capsys):
     assert execute(["topics", *create]) == execute(["groups", *delete]) == 1
     out, err = capsys.readouterr()
     assert not out and "Exception" not in err
+
+
+def test_a_scripts_pattern_skips_the_internal_topics(capsys):
+    with Kavka() as k:
+        server = ["--bootstrap-server", k.bootstrap_servers]
+        assert execute(["topics", *server, "--create", "--topic", "orders"]) == 0
+        reset = ["--reset-offsets", "--group", "g", "--topic", "orders", "--to-latest", "--execute"]
+        assert execute(["groups", *server, *reset]) == 0
+        capsys.readouterr()
+        for action in (["--alter", "--partitions", "99"], ["--delete"], ["--delete"]):
+            assert scripts.run("kafka-topics", [*server, *action, "--topic", ".*"]) == 0
+            assert "Skipping the internal topics __consumer_offsets\n" in capsys.readouterr().err
+        assert scripts.run("kafka-topics", [*server, "--list"]) == 0
+        assert capsys.readouterr().out == "__consumer_offsets\n"
+        delete = [*server, "--delete", "--topic"]
+        assert scripts.run("kafka-topics", [*delete, "__consumer_offsets"]) == 1
+        assert execute(["topics", *delete, ".*"]) == 1
+
+
+def test_the_authorizers_zookeeper_selects_the_cluster(monkeypatch, capsys):
+    with Kavka({"authorizer.class.name": _AUTHORIZER, "super.users": "User:ANONYMOUS"}) as k:
+        monkeypatch.setattr(scripts, "broker_of", lambda at, _: {"zk:1/a": k.bootstrap_servers}[at])
+        words = f"""--authorizer {_AUTHORIZER} --authorizer-properties zookeeper.connect=zk:1/a
+            --authorizer-properties zookeeper.ssl.keystore.password=hunter2
+            --add --allow-principal User:carol --operation Read --topic a"""
+        assert scripts.run("kafka-acls", words.split()) == 0
+        warnings = capsys.readouterr().err
+        assert "zookeeper.ssl.keystore.password" in warnings and "hunter2" not in warnings
+        assert execute(["acls", "--bootstrap-server", k.bootstrap_servers, "--list"]) == 0
+        assert "User:carol" in capsys.readouterr().out
+
+
+def test_formatting_ignores_the_options_of_kraft(tmp_path, capsys):
+    file = tmp_path / "server.properties"
+    file.write_text(f"log.dirs={tmp_path}/data")
+    ignored = "--release-version 4.0 --feature a=1 --feature=b=2 --initial-controllers 1@a:1:x -N"
+    words = ["format", "-c", str(file), *ignored.split(), "-t", "ours"]
+    assert scripts.run("kafka-storage", words) == 0
+    out, err = capsys.readouterr()
+    assert "cluster ID ours" in out and err.count("has no effect") == 5
 
 
 def test_the_group_tool_fails_without_a_cluster(monkeypatch, capsys):

@@ -251,6 +251,24 @@ async def _matching_topics(
     return exact
 
 
+async def _without_internal(
+    cluster: "ClusterClient", matches: "list[Topic]", selector: str
+) -> "list[Topic]":
+    """Skip the internal topics that a script's pattern matches, so that a clean-up succeeds.
+
+    Kafka's script changes them too. Kavka refuses that, also for a topic that is named exactly.
+    """
+    from kavka.client.internal_topics import Action, internal_topic_errors
+
+    if not is_script():
+        return matches
+    by_pattern = [each.name for each in matches if each.name != selector]
+    internal = await internal_topic_errors(cluster, by_pattern, Action.DELETE)
+    if internal:
+        click.echo(f"WARN: Skipping the internal topics {', '.join(internal)}", err=True)
+    return [each for each in matches if each.name not in internal]
+
+
 def _pattern(text: str) -> re.Pattern[str]:
     """Compile a topic pattern as Kafka's tools do: commas separate alternatives."""
     try:
@@ -317,6 +335,7 @@ def _alter(
 
     async def alter(cluster: "ClusterClient") -> int:
         matches = await _matching_topics(cluster, selector, required=not if_exists)
+        matches = await _without_internal(cluster, matches, selector)
         return await _alter_topics(cluster, matches, layout.partitions, assignment, settings)
 
     return connection.run(alter)
@@ -366,6 +385,7 @@ async def _delete(cluster: "ClusterClient", selector: str, if_exists: bool) -> i
     from kavka.client.admin.topics import delete_topics
 
     matches = await _matching_topics(cluster, selector, required=not if_exists)
+    matches = await _without_internal(cluster, matches, selector)
     progress = ProgressLine()
     results: dict[str, KafkaError | None] = {}
     for at in range(0, len(matches), _DELETE_BATCH_SIZE):

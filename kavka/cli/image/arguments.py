@@ -54,18 +54,22 @@ def find_subcommand(
     return command, path, others
 
 
-def parse(command: click.Command, words: Sequence[str]) -> list[Argument]:
+def parse(
+    command: click.Command, words: Sequence[str], further: Sequence[click.Option] = ()
+) -> list[Argument]:
     """Split ``words`` into options under their full names. Unknown ones are left for click.
 
+    ``further`` are options that the script has and the command lacks. They cannot be abbreviated.
     Raises UsageError if an option that takes one value has several.
     """
     options = {
         name: each
-        for each in (*_COMMON, *command.params)
+        for each in (*_COMMON, *further, *command.params)
         if isinstance(each, click.Option) and not isinstance(each, OwnOption)
         for name in each.opts
     }
-    arguments = list(_split(deque(words), options))
+    abbreviable = options.keys() - _NEVER_ABBREVIATED - {n for each in further for n in each.opts}
+    arguments = list(_split(deque(words), options, abbreviable))
     values: dict[str, str] = {}
     for name, value in arguments:
         if name is None or value is None or options[name].multiple:
@@ -78,7 +82,9 @@ def parse(command: click.Command, words: Sequence[str]) -> list[Argument]:
     return arguments
 
 
-def _split(words: deque[str], options: Mapping[str, click.Option]) -> Iterator[Argument]:
+def _split(
+    words: deque[str], options: Mapping[str, click.Option], abbreviable: Collection[str]
+) -> Iterator[Argument]:
     while words:
         word = words.popleft()
         if word == "--":
@@ -87,7 +93,7 @@ def _split(words: deque[str], options: Mapping[str, click.Option]) -> Iterator[A
         spelling, equals, value = word.partition("=")
         if not _is_option(word):
             yield Argument(None, word)
-        elif (name := _full_name(spelling, options)) is None:
+        elif (name := _full_name(spelling, options, abbreviable)) is None:
             yield Argument(word, None)
         elif options[name].is_flag:
             # Kafka ignores the value, so its --execute=false executes. Let click reject that.
@@ -108,13 +114,11 @@ def _is_option(word: str) -> bool:
     return word.startswith("-") and word != "-"
 
 
-def _full_name(spelling: str, names: Collection[str]) -> str | None:
+def _full_name(spelling: str, names: Collection[str], abbreviable: Collection[str]) -> str | None:
     for name in (spelling, f"-{spelling}"):
         if name in names:
             return name
-    matches = [
-        each for each in names if each.startswith(spelling) and each not in _NEVER_ABBREVIATED
-    ]
+    matches = [each for each in abbreviable if each.startswith(spelling)]
     return matches[0] if spelling.startswith("--") and len(matches) == 1 else None
 
 

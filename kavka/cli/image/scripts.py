@@ -18,7 +18,7 @@ from typing import Final
 import click
 
 from kavka import __version__
-from kavka.cli.image import failures
+from kavka.cli.image import failures, ignored_options
 from kavka.cli.image.arguments import Argument, find_subcommand, parse, without_stray_words
 from kavka.cli.main import cli, execute
 from kavka.cli.script_mode import as_script
@@ -64,7 +64,7 @@ CLASSES: Final = {
         "kafka.admin.BrokerApiVersionsCommand",
     ),
     "kafka-cluster": (f"{_TOOLS}.ClusterTool", "kafka.tools.ClusterTool"),
-    "kafka-configs": ("kafka.admin.ConfigCommand",),
+    "kafka-configs": ("kafka.admin.ConfigCommand", f"{_TOOLS}.ConfigCommand"),
     "kafka-console-consumer": (f"{_TOOLS}.consumer.ConsoleConsumer", "kafka.tools.ConsoleConsumer"),
     "kafka-console-producer": (f"{_TOOLS}.ConsoleProducer", "kafka.tools.ConsoleProducer"),
     "kafka-console-share-consumer": (f"{_TOOLS}.consumer.ConsoleShareConsumer",),
@@ -90,7 +90,7 @@ CLASSES: Final = {
     "kafka-topics": (f"{_TOOLS}.TopicCommand", "kafka.admin.TopicCommand"),
     "kafka-transactions": (f"{_TOOLS}.TransactionsCommand",),
 }
-"""The main class of each script in Kafka 4.3, followed by its earlier name."""
+"""The main class of each script in Kafka 4.3, followed by its name in other releases."""
 
 _WAIT_SECONDS: Final = 60.0  # Java's default.api.timeout.ms
 _POLL_SECONDS: Final = 0.25
@@ -118,7 +118,8 @@ def _run(script: str, words: Sequence[str]) -> int:
         module, _, name = OWN_COMMANDS[script].partition(".")
         root = getattr(import_module(f"kavka.cli.image.{module}"), name)
     command, path, words = find_subcommand(root, [*prefix, *words])
-    arguments = parse(command, words)
+    arguments = parse(command, words, ignored_options.OPTIONS.get(script, ()))
+    arguments = ignored_options.translate(script, arguments)
     options = dict(arguments)
     if "--version" in options:
         click.echo(f"{__version__} (Kavka)")
