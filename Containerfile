@@ -17,8 +17,10 @@ RUN pip install --no-cache-dir --no-deps /src && rm -r /src \
     && python -m kavka.cli.image.layout
 # Kubernetes can verify runAsNonRoot only for a numeric user.
 USER 999
+# Commands for wurstmeister's image find the scripts through KAFKA_HOME.
 # KAVKA_DEFAULT_* ranks below every other source of settings, including a mounted file.
-ENV KAVKA_KAFKA_ENV=true \
+ENV KAFKA_HOME=/opt/kafka \
+    KAVKA_KAFKA_ENV=true \
     KAVKA_READY_FILE=/dev/shm/kavka-ready \
     KAVKA_DEFAULT_LOG_DIRS=/var/lib/kavka \
     KAVKA_DEFAULT_HOST_NAME="" \

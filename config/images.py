@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from kavka.config import jaas, kafka_defaults, kafka_table, properties, registry_image, variables
 from kavka.config.broker import BrokerConfig
 from kavka.config.broker_table import LOG_LEVELS
+from kavka.config.listeners import entries_by_name
 from kavka.config.option import ConfigError
 from kavka.config.options import LISTENER_PREFIX, Setting, option_of
 
@@ -28,6 +29,10 @@ JAAS_FILES: Final = (
 )
 SECRETS_DIR: Final = "/etc/kafka/secrets"
 CERTS_DIRS: Final = ("/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs")
+BITNAMI_CLIENT_FILES: Final = (
+    "/opt/bitnami/kafka/config/consumer.properties",
+    "/opt/bitnami/kafka/config/producer.properties",
+)
 EMBEDDED_ZOOKEEPER_FILES: Final = ("/zookeeper.properties", "/tmp/zookeeper.properties")
 """Where Testcontainers configures the ZooKeeper that it starts in the broker's container."""
 
@@ -57,6 +62,22 @@ _CREDENTIAL_VARIABLES: Final = frozenset(
         *("KAFKA_INTER_BROKER_USER", "KAFKA_INTER_BROKER_PASSWORD"),
     }
 )
+_CLIENT_LISTS: Final = ("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS")
+_UNEVEN_LISTS: Final = (
+    "KAFKA_CLIENT_PASSWORDS must have one password for each of KAFKA_CLIENT_USERS"
+)
+_DEFAULT_USER: Final = "user"
+# Bitnami's image reads each of these variables from the file that NAME_FILE names.
+_SECRET_FILE: Final = (
+    r"(JAVA_TOOL_OPTIONS|KAFKA_("
+    r"(HEAP_)?OPTS|MOUNTED_CONF_DIR|CERTIFICATE_PASSWORD|CLIENT_(USERS|PASSWORDS|LISTENER_NAME)"
+    r"|(CONTROLLER|INTER_BROKER|ZOOKEEPER)_(USER|PASSWORD)|ZOOKEEPER_PROTOCOL"
+    r"|(ZOOKEEPER_)?TLS_(TYPE|TRUSTSTORE_FILE)|TLS_CLIENT_AUTH"
+    r"|ZOOKEEPER_TLS_((KEY|TRUST)STORE_PASSWORD|VERIFY_HOSTNAME)"
+    r"|(KRAFT_)?CLUSTER_ID|KRAFT_VERSION|INITIAL_CONTROLLERS|SKIP_KRAFT_STORAGE_INIT"
+    r"|CFG_(SASL_ENABLED_MECHANISMS|CONTROLLER_QUORUM_BOOTSTRAP_SERVERS)"
+    r"))_FILE"
+)
 _CREATE_TOPICS: Final = "KAFKA_CREATE_TOPICS"
 _TOPICS_SEPARATOR: Final = "KAFKA_CREATE_TOPICS_SEPARATOR"
 # That image pastes the last field into a command line, so people append options to it.
@@ -75,7 +96,7 @@ _JAAS_PROPERTY: Final = "java.security.auth.login.config"
 _ROOT_LOG_LEVEL: Final = "KAFKA_LOG4J_ROOT_LOGLEVEL"
 _JVM_OR_IMAGE_VARIABLE: Final = (
     r"KAFKA_((\w+_)?OPTS|(JMX|LOG4J|TOOLS_LOG4J|REST_|CONTROLLER_(USER|PASSWORD))\w*"
-    r"|VERSION|HOME|ENABLE_KRAFT|CLIENT_LISTENER_NAME|SKIP_KRAFT_STORAGE_INIT)"
+    r"|VERSION|ENABLE_KRAFT|CLIENT_LISTENER_NAME|SKIP_KRAFT_STORAGE_INIT)"
 )
 # Kubernetes and Docker links inject these for every service whose name starts with "kafka".
 _SERVICE_LINK: Final = r"\w+_(SERVICE_(HOST|PORT\w*)|PORT_\d+_(TCP|UDP|SCTP)\w*)"
@@ -112,6 +133,9 @@ class ImageEnvironment(NamedTuple):
     advertises_host: bool = False
     """Whether the image would advertise the container's host name rather than localhost."""
     warnings: tuple[str, ...] = ()
+    is_enabled: bool = True
+    is_broker: bool = True
+    """False in a container that replaces Confluent's schema registry."""
 
 
 class InitialTopic(NamedTuple):
@@ -140,7 +164,24 @@ def disabled(environment: Mapping[str, str]) -> ImageEnvironment:
         f"Ignoring the environment variables {', '.join(seen)}. To apply them as Kafka's container "
         "images do, pass --kafka-env"
     )
-    return ImageEnvironment(warnings=(warning,) if seen else ())
+    return ImageEnvironment(warnings=(warning,) if seen else (), is_enabled=False)
+
+
+def with_secrets(environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
+    """Return the environment with the values of Bitnami's ``*_FILE`` variables, and warnings.
+
+    As in that image, a file overrides its variable, and an unreadable one causes only a warning.
+    """
+    result, warnings = dict(environment), []
+    for variable, path in environment.items():
+        match = re.fullmatch(_SECRET_FILE, variable)
+        if match is None or not path:
+            continue
+        try:
+            result[match[1]] = _read_text(path, variables.origin(variable)).rstrip("\r\n")
+        except ConfigError as error:
+            warnings.append(f"WARNING: {variable} is NOT applied: {error.message}")
+    return result, warnings
 
 
 def read(environment: Mapping[str, str]) -> ImageEnvironment:
@@ -150,6 +191,8 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
     for variable, value in _kafka_variables(environment):
         if variable in (*_CREDENTIAL_VARIABLES, _CREATE_TOPICS, _TOPICS_SEPARATOR):
             continue
+        if variable == "KAFKA_HOME" or re.fullmatch(_SECRET_FILE, variable):
+            continue  # the image sets the first itself, and with_secrets() reads the others
         if variable in _JAVA_OPTIONS and _JAAS_PROPERTY in value:
             continue
         if variable == "KAFKA_ZOOKEEPER_CONNECT" and is_embedded_zookeeper(value):
@@ -164,9 +207,8 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
     warning = f"Ignoring variables for the JVM or Kafka's image: {', '.join(ignored)}"
     if not keys and registry_image.is_replaced(environment):
         defaults, warnings = registry_image.read(environment)
-        return ImageEnvironment(
-            tuple(settings), defaults, warnings=(*warnings, warning) if ignored else warnings
-        )
+        warnings = (*warnings, warning) if ignored else warnings
+        return ImageEnvironment(tuple(settings), defaults, warnings=warnings, is_broker=False)
     return ImageEnvironment(
         settings=tuple(settings),
         defaults=(*(_defaults(environment) if keys else ()), *_bitnami_tls(environment)),
@@ -355,6 +397,8 @@ def _unused_user_warnings(
     warnings = []
     if environment.get("KAFKA_CLIENT_USERS") and not listeners:
         warnings.append("WARNING: KAFKA_CLIENT_USERS is NOT applied: no listener uses SASL")
+    elif listeners and _client_passwords(environment) is None:
+        warnings.append(f"WARNING: KAFKA_CLIENT_USERS is NOT applied: {_UNEVEN_LISTS}")
     elif environment.get("KAFKA_CLIENT_USERS") and offers_scram:
         warnings.append(
             "The users in KAFKA_CLIENT_USERS can only authenticate with PLAIN. For SCRAM, create "
@@ -368,8 +412,43 @@ def _unused_user_warnings(
 
 def client_login(environment: Mapping[str, str]) -> str | None:
     """Return the ``KafkaClient`` section of the JAAS file as a ``sasl.jaas.config``, if any."""
-    entries = _jaas_sections(environment).get("KafkaClient")
+    entries = _jaas_sections(with_secrets(environment)[0]).get("KafkaClient")
     return jaas.render(entries[0]) if entries else None
+
+
+def with_bitnami_client(
+    values: Mapping[str, str], environment: Mapping[str, str]
+) -> dict[str, str]:
+    """Add to a client's ``values`` what Bitnami's image writes into ``BITNAMI_CLIENT_FILES``.
+
+    That is the first user's login if the client listener uses SASL, and the broker's stores.
+    Raises ConfigError.
+    """
+    environment, _ = with_secrets(environment)
+    listener = environment.get("KAFKA_CLIENT_LISTENER_NAME") or "CLIENT"
+    protocols = ""
+    for prefix in (_BITNAMI_PREFIX, _PREFIX):
+        protocols = protocols or environment.get(f"{prefix}LISTENER_SECURITY_PROTOCOL_MAP", "")
+    protocol = (
+        entries_by_name(protocols.upper()).get(listener.upper(), "").partition(":")[2].strip()
+    )
+    added = {}
+    passwords = _client_passwords(environment)
+    if protocol.startswith("SASL_") and passwords and "security.protocol" not in values:
+        user, password = next(iter(passwords.items()))
+        login = {"username": user, "password": password}
+        entry = jaas.JaasEntry(jaas.LOGIN_MODULES["PLAIN"], "required", login)
+        added = {
+            "security.protocol": protocol,
+            "sasl.mechanism": "PLAIN",
+            _JAAS: jaas.render(entry),
+        }
+    uses_tls = {**added, **values}.get("security.protocol", "").upper().endswith("SSL")
+    has_stores = any(name.startswith(("ssl.keystore.", "ssl.truststore.")) for name in values)
+    if uses_tls and not has_stores:
+        added |= {each.name: each.value for each in _bitnami_tls(environment)}
+        added.pop("ssl.client.auth", None)
+    return {**added, **values}
 
 
 def _jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEntry]]:
@@ -397,21 +476,28 @@ def _bitnami_entries(environment: Mapping[str, str], inter_broker: bool) -> list
 
     Unlike that image, Kavka does not fall back to well-known default passwords.
     """
-    users, passwords = (
-        re.findall(r"[^,;\s]+", environment.get(variable, ""))
-        for variable in ("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS")
-    )
-    if len(users) != len(passwords):
-        raise ConfigError(
-            _JAAS, "KAFKA_CLIENT_PASSWORDS must have one password for each of KAFKA_CLIENT_USERS"
-        )
-    accounts = {f"user_{user}": password for user, password in zip(users, passwords, strict=True)}
+    passwords = _client_passwords(environment)
+    # As in that image, a secret that is missing or unreadable does not stop the broker.
+    if passwords is None and not any(f"{each}_FILE" in environment for each in _CLIENT_LISTS):
+        raise ConfigError(_JAAS, _UNEVEN_LISTS)
+    accounts = {f"user_{user}": password for user, password in (passwords or {}).items()}
     entries = []
     if inter_broker and (password := environment.get("KAFKA_INTER_BROKER_PASSWORD")):
-        user = environment.get("KAFKA_INTER_BROKER_USER") or "user"
+        user = environment.get("KAFKA_INTER_BROKER_USER") or _DEFAULT_USER
         login = {"username": user, "password": password}
         accounts.update({**login, f"user_{user}": password})
         entries.append(jaas.JaasEntry(jaas.LOGIN_MODULES["SCRAM-SHA-512"], "required", login))
     if accounts:
         entries.append(jaas.JaasEntry(jaas.LOGIN_MODULES["PLAIN"], "required", accounts))
     return entries
+
+
+def _client_passwords(environment: Mapping[str, str]) -> dict[str, str] | None:
+    """Return the password of each of Bitnami's client users, or None if their numbers differ."""
+    users, passwords = (
+        re.findall(r"[^,;\s]+", environment.get(each, "")) for each in _CLIENT_LISTS
+    )
+    names_users = bool(users) or "KAFKA_CLIENT_USERS_FILE" in environment
+    if passwords and not names_users:
+        users = [_DEFAULT_USER]
+    return dict(zip(users, passwords, strict=True)) if len(users) == len(passwords) else None

@@ -2,6 +2,7 @@
 
 Sources, from lowest to highest precedence: ``KAVKA_DEFAULT_*`` variables, ``server.properties``,
 the variables of Kafka's container images (if enabled), ``KAVKA_CFG_*`` variables, ``--set``.
+One file of those images ranks above their variables; see ``image_files``.
 
 Every setting is applied, rejected or named in a warning. As in Kafka, an unknown name does not
 prevent startup. All invalid values are reported together, each with its origin.
@@ -9,14 +10,18 @@ prevent startup. All invalid values are reported together, each with its origin.
 
 import os
 import re
-from collections.abc import Iterable, Mapping
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kavka.config import notices, properties
+from kavka.config import notices
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError, OneOf, Option, Pattern
-from kavka.config.options import Setting, option_of, synonyms_of
+from kavka.config.options import Setting, option_of, read_settings, synonyms_of
 
+if TYPE_CHECKING:
+    from kavka.config.images import ImageEnvironment
+
+_ADVICE: Final = "; check --config"
 _PROVIDERS: Final = "config.providers"
 _KRAFT_SETTINGS: Final = frozenset(
     {"process.roles", "controller.listener.names", "controller.quorum.voters"}
@@ -39,6 +44,15 @@ class LoadedConfig(NamedTuple):
         return self.source_warnings + self.unused_warnings
 
 
+class ContainerFile(NamedTuple):
+    """What became of a container's settings file. It is empty without Kafka's variables."""
+
+    notes: tuple[str, ...] = ()
+    """Messages to show at startup."""
+    adopted: tuple[str, ...] | None = None
+    """The names for :func:`file_adoption.record`, or None if the file needs no record."""
+
+
 def load(
     path: str | os.PathLike[str] | None = None,
     environment: Mapping[str, str] | None = None,
@@ -57,37 +71,103 @@ def read(
 ) -> LoadedConfig:
     """Build a configuration from a properties file, the environment and ``name=value`` strings.
 
-    ``kafka_env``, or ``KAVKA_KAFKA_ENV=true`` in ``environment``, enables the variables of Kafka's
-    container images. Raises ConfigError with one line for each problem.
+    ``kafka_env``, or ``KAVKA_KAFKA_ENV=true`` in ``environment``, enables the variables and files
+    of Kafka's container images. Raises ConfigError with one line for each problem.
     """
-    from kavka.config import images, variables, volumes  # embedded brokers need none of them
+    return read_for_start(path, environment, assignments, kafka_env=kafka_env)[0]
+
+
+def read_for_start(
+    path: str | os.PathLike[str] | None,
+    environment: Mapping[str, str] | None,
+    assignments: Iterable[str],
+    *,
+    kafka_env: bool,
+    check: Callable[[BrokerConfig], None] = lambda _: None,
+) -> tuple[LoadedConfig, ContainerFile]:
+    """Return the result of :func:`read`, and what a starting broker must know of its file.
+
+    ``check`` raises ConfigError if a broker could not start with a valid configuration. It helps to
+    choose the settings to apply from a file that was written for one of Kafka's images.
+    """
+    from kavka.config import images, variables  # embedded brokers need neither
 
     environment = environment or {}
-    enabled = kafka_env or variables.kafka_env_enabled(environment)
-    image = images.read(environment) if enabled else images.disabled(environment)
-    path = image.mounted_file if path is None else path
-    explicit = _merge(
-        (
-            *(_from_file(path) if path is not None else ()),
-            *image.settings,
-            *variables.settings(environment),
-            *map(_from_assignment, assignments),
+    own = [*variables.settings(environment), *map(_from_assignment, assignments)]
+    given = None if path is None else os.fspath(path)
+    if kafka_env or variables.kafka_env_enabled(environment):
+        return _read_as_image(given, environment, own, check)
+    from_file = [] if given is None else read_settings(given, _ADVICE)
+    image = images.disabled(environment)
+    loaded = _assemble([*from_file, *own], image, environment, has_file=given is not None)
+    return loaded, ContainerFile()
+
+
+def _read_as_image(
+    given: str | None,
+    environment: Mapping[str, str],
+    own: Sequence[Setting],
+    check: Callable[[BrokerConfig], None],
+) -> tuple[LoadedConfig, ContainerFile]:
+    """Build a configuration with the variables and the files of Kafka's images."""
+    from kavka.config import file_adoption, image_files, images
+
+    environment, warnings = images.with_secrets(environment)
+    image = images.read(environment)
+    path = image.mounted_file if given is None else given
+    found = image_files.find(environment) if path is None and image.is_broker else None
+    sources = file_adoption.Sources([], [*image.settings, *own])
+    if found is not None and found.overrides_variables:
+        sources = file_adoption.Sources(image.settings, own)
+
+    def assemble(from_file: Sequence[Setting]) -> LoadedConfig:
+        settings = [*sources.weaker, *from_file, *sources.stronger]
+        return _assemble(settings, image, environment, has_file=path is not None)
+
+    from_file: Sequence[Setting]
+    if found is None:
+        from_file = [] if path is None else read_settings(path, _ADVICE)
+    else:
+        path = found.path
+        from_file, left_out = file_adoption.adopt(
+            found, sources, environment, lambda settings: check(assemble(settings).config)
         )
+        warnings += left_out
+    loaded = assemble(from_file)
+    if given is None:
+        warnings += image_files.unread_settings(environment, path)
+    warnings += image_files.unsupported(environment)
+    loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))
+    return loaded, ContainerFile(
+        notes=() if path is None else notices.file_in_use(path, from_file, sources.stronger),
+        adopted=None if found is None else tuple(sorted({each.key for each in from_file})),
     )
+
+
+def _assemble(
+    settings: Iterable[Setting],
+    image: "ImageEnvironment",
+    environment: Mapping[str, str],
+    *,
+    has_file: bool,
+) -> LoadedConfig:
+    """Build a configuration from ``settings``, of which the last wins, and the image's defaults."""
+    from kavka.config import images, variables, volumes
+
+    explicit = _merge(settings)
     own_defaults = variables.defaults(environment, explicit, localhost=not image.advertises_host)
-    config, source_warnings, unused_warnings = _build(
-        explicit, _merge((*own_defaults, *image.defaults)), environment
-    )
-    warnings = [*image.warnings, *source_warnings, *notices.overridden(config, explicit)]
-    if enabled:
+    loaded = _build(explicit, _merge((*own_defaults, *image.defaults)), environment)
+    config = loaded.config
+    warnings = [*image.warnings, *loaded.source_warnings, *notices.overridden(config, explicit)]
+    if image.is_enabled:
         config, sasl_warnings = images.with_sasl_users(config, environment)
         warnings += sasl_warnings
     config.image_defaults = frozenset(each.key for each in own_defaults).difference(explicit)
     warnings += variables.abandoned_data(environment, config)
     warnings += volumes.warnings(environment, config.log_dirs)
-    if path is not None:
+    if has_file:
         warnings += notices.replication_factor(config)
-    return LoadedConfig(config, tuple(warnings), unused_warnings)
+    return LoadedConfig(config, tuple(warnings), loaded.unused_warnings)
 
 
 def from_mapping(settings: Mapping[str, str], environment: Mapping[str, str]) -> LoadedConfig:
@@ -135,20 +215,6 @@ def _build(
             *notices.new_group_types(config),
         ),
     )
-
-
-def _from_file(path: str | os.PathLike[str]) -> list[Setting]:
-    name = os.fspath(path)
-    try:
-        with open(name, "rb") as file:
-            entries = properties.parse(properties.decode(file.read()))
-    except OSError as error:
-        raise ConfigError(
-            "", f"Cannot read the configuration file {name}: {error.strerror}; check --config"
-        ) from None
-    except properties.PropertiesError as error:
-        raise ConfigError("", f"{name} is not a valid properties file: {error}") from None
-    return [Setting(e.name, e.value, f"{name}, line {e.line}") for e in entries]
 
 
 def _from_assignment(text: str) -> Setting:

@@ -130,6 +130,19 @@ def overridden(config: BrokerConfig, explicit: Mapping[str, Setting]) -> list[st
     return _section("Ignoring overridden settings", lines)
 
 
+def file_in_use(
+    path: str, settings: Iterable[Setting], stronger: Iterable[Setting]
+) -> tuple[str, ...]:
+    """Name a container's settings file, and those of its settings that ``stronger`` ones change."""
+    winners = {each.key: each for each in stronger}
+    lines = [
+        _line(setting, f"{winners[key].origin} takes precedence")
+        for key, setting in {each.key: each for each in settings}.items()
+        if key in winners and winners[key].value.strip() != setting.value.strip()
+    ]
+    return f"Reading the settings in {path}", *_section("These are NOT applied", lines)
+
+
 def replication_factor(config: BrokerConfig) -> list[str]:
     """Warn if new topics need several brokers because ``default.replication.factor`` is unset.
 

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final, NamedTuple
 
-from kavka.config import broker_table, group_table, security_table
+from kavka.config import broker_table, group_table, properties, security_table
 from kavka.config.option import (
     ConfigError,
     ConfigType,
@@ -92,6 +92,20 @@ class Setting(NamedTuple):
         if self.name.startswith(LISTENER_PREFIX):
             return self.name.lower()
         return ALIASES.get(self.name, self.name)
+
+
+def read_settings(path: str, advice: str = "") -> list[Setting]:
+    """Read a properties file. Raises ConfigError, with ``advice`` if the file cannot be read."""
+    try:
+        with open(path, "rb") as file:
+            entries = properties.parse(properties.decode(file.read()))
+    except OSError as error:
+        raise ConfigError(
+            "", f"Cannot read the configuration file {path}: {error.strerror}{advice}"
+        ) from None
+    except properties.PropertiesError as error:
+        raise ConfigError("", f"{path} is not a valid properties file: {error}") from None
+    return [Setting(e.name, e.value, f"{path}, line {e.line}") for e in entries]
 
 
 def base_name(name: str) -> str | None:

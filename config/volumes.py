@@ -26,6 +26,7 @@ DATA_DIRECTORIES: Final = {
 # After the generated name, Docker and Podman add "/_data". containerd (Kubernetes) does not.
 _ANONYMOUS_VOLUME: Final = re.compile(r".*/[0-9a-f]{64}(/_data)?")
 HISTORY_FILE: Final = "figures.db"  # the console's metric history
+META_FILE: Final = "meta.properties"
 STORE_FILE: Final = "metadata.db"
 SIBLINGS_DIRECTORY: Final = ".brokers"
 """The parent of the further brokers' log directories, in each of the first broker's.
@@ -33,7 +34,18 @@ SIBLINGS_DIRECTORY: Final = ".brokers"
 No other place is certain to be writable and on the same volume. Kavka skips hidden directories.
 """
 # A directory has only the second file if users were created before the first start.
-_DATA_FILES: Final = ("meta.properties", STORE_FILE)
+_DATA_FILES: Final = (META_FILE, STORE_FILE)
+_WURSTMEISTER_POINT: Final = "/kafka"
+
+
+def is_image(environment: Mapping[str, str]) -> bool:
+    """Return whether this process runs in Kavka's image."""
+    return bool(environment.get(DEFAULT_VARIABLE))
+
+
+def may_be_wurstmeister(environment: Mapping[str, str]) -> bool:
+    """Return whether the container has the variable that wurstmeister's image requires."""
+    return "KAFKA_ZOOKEEPER_CONNECT" in environment
 
 
 def default_directory(environment: Mapping[str, str]) -> str | None:
@@ -48,16 +60,59 @@ def default_directory(environment: Mapping[str, str]) -> str | None:
     if has_data(own) or (own in mounts and not _ANONYMOUS_VOLUME.fullmatch(mounts[own])):
         return own
     point = _kafka_mount_point(mounts, environment)
-    return own if point is None else DATA_DIRECTORIES[point]
+    if point is None:
+        return own
+    directory = DATA_DIRECTORIES[point]
+    if point == _WURSTMEISTER_POINT and not has_data(directory):
+        of_host = f"{directory}-{environment.get('HOSTNAME') or os.uname().nodename}"
+        if has_data(of_host):  # where that image keeps its data
+            return of_host
+    return directory
+
+
+def is_mounted(path: str) -> bool:
+    """Return whether ``path`` comes from outside the container, as a file or in a directory."""
+    return bool(_mounts_of(path))
+
+
+def is_in_volume(directory: str) -> bool:
+    """Return whether the data in ``directory`` would outlive the container."""
+    return any("rw" in row[5].split(",") and "tmpfs" not in row for row in _mounts_of(directory))
+
+
+def _mounts_of(path: str) -> list[list[str]]:
+    """Return the rows of the mount table that contain ``path``, except the root's."""
+    return [row for row in _mount_table() if row[4] != "/" and f"{path}/".startswith(f"{row[4]}/")]
 
 
 def warnings(environment: Mapping[str, str], log_dirs: Sequence[str]) -> list[str]:
-    """Return a warning if a volume is mounted for Kafka's data, but is unused or not writable."""
-    if DEFAULT_VARIABLE not in environment:
+    """Return warnings if a volume is mounted for Kafka's data, but is unused or not writable."""
+    if not is_image(environment):
         return []
     point = _kafka_mount_point(_writable_mounts(), environment)
     if point is None:
         return []
+    of_other_hosts = _unused_host_directories(log_dirs) if point == _WURSTMEISTER_POINT else []
+    return [*_volume_warnings(point, log_dirs), *of_other_hosts]
+
+
+def _unused_host_directories(log_dirs: Sequence[str]) -> list[str]:
+    """Return a warning if wurstmeister's image has left data under other host names."""
+    from pathlib import Path
+
+    default = Path(DATA_DIRECTORIES[_WURSTMEISTER_POINT])
+    found = sorted(map(str, default.parent.glob(f"{default.name}-*")))
+    used = [os.path.normpath(each) for each in log_dirs]
+    unused = [each for each in found if has_data(each) and each not in used]
+    if not unused:
+        return []
+    return [
+        f"WARNING: this broker uses {','.join(log_dirs)}, and does NOT serve the records in "
+        f"{', '.join(unused)}. To use such a directory instead, set KAVKA_CFG_LOG_DIRS to it"
+    ]
+
+
+def _volume_warnings(point: str, log_dirs: Sequence[str]) -> list[str]:
     from pathlib import Path  # slow to import, and only containers get here
 
     if used := [Path(each) for each in log_dirs if Path(each).is_relative_to(point)]:
@@ -103,15 +158,18 @@ def is_uploaded(value: str) -> bool:
 def _kafka_mount_point(mounts: Mapping[str, str], environment: Mapping[str, str]) -> str | None:
     # Only wurstmeister's image, which always needs ZooKeeper, keeps data in /kafka. With the other
     # images, people mount scripts there.
-    skipped = () if "KAFKA_ZOOKEEPER_CONNECT" in environment else ("/kafka",)
+    skipped = () if may_be_wurstmeister(environment) else (_WURSTMEISTER_POINT,)
     return next((each for each in DATA_DIRECTORIES if each in mounts and each not in skipped), None)
 
 
 def _writable_mounts() -> dict[str, str]:
     """Return the source directory of each mount that is not read-only, by mount point."""
+    return {row[4]: row[3] for row in _mount_table() if "rw" in row[5].split(",")}
+
+
+def _mount_table() -> list[list[str]]:
     try:
         with open(MOUNT_TABLE, errors="replace") as file:
-            rows = [line.split() for line in file]
+            return [line.split() for line in file]
     except OSError:  # not Linux
-        return {}
-    return {row[4]: row[3] for row in rows if "rw" in row[5].split(",")}
+        return []

@@ -108,6 +108,12 @@ class ConnectionOptions(NamedTuple):
 
         file = self.source
         values = (read_client_file(file, warn_once) if file else {}) | self.properties
+        if file and is_script():
+            from kavka.config import images, variables
+
+            is_bitnamis = os.path.abspath(file) in images.BITNAMI_CLIENT_FILES
+            if is_bitnamis and variables.kafka_env_enabled(os.environ):
+                values = images.with_bitnami_client(values, os.environ)
         uses_sasl = values.get("security.protocol", "").strip().upper().startswith("SASL_")
         # The image's login is no business of a file that names its mechanism only for librdkafka.
         if uses_sasl and "sasl.mechanism" in values and "sasl.jaas.config" not in values:

@@ -44,7 +44,7 @@ def main() -> int:
             tasks.create_task(_send_heartbeats())
             await all_ready.wait()
             topics = [InitialTopic(*each) for each in params.get("topics", ())]
-            await serving.run(running, topics, params.get("ready_file"))
+            await serving.run(running, topics, params.get("ready_file"), params.get("adopted"))
 
     console = [socket.socket(fileno=each) for each in params["console"]]
     return server.run(config, while_serving, server.Supervised(sys.argv[1], console, watch))

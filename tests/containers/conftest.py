@@ -15,6 +15,7 @@ from kavka.security.tls.generate import (
 from tests.containers import podman
 from tests.drills import network
 from tests.support.prerequisites import require_programs
+from tests.support.zookeeper import ZooKeeper
 
 STORE_PASSWORD = "store-secret"
 
@@ -43,6 +44,14 @@ def running_engine(machine):
 def engine(running_engine):
     """Podman with the image, and without the containers of earlier tests."""
     podman.remove_containers()
+
+
+@pytest.fixture(scope="module")
+def zookeeper(running_engine, tmp_path_factory):
+    """A ZooKeeper on the containers' host."""
+    server = ZooKeeper(tmp_path_factory.mktemp("zookeeper"), "clientPortAddress=0.0.0.0\n").start()
+    yield server
+    server.stop()
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ import subprocess
 import sys
 import threading
 import tomllib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
@@ -88,6 +88,21 @@ def podman(*arguments: object, **options) -> str:
     return run("podman", *arguments, **options).stdout.strip()
 
 
+def is_healthy(name: str) -> bool:
+    return run("podman", "healthcheck", "run", name, check=False).returncode == 0
+
+
+def start(*options: object, command: Sequence[str] = (), image: str = IMAGE) -> None:
+    """Start the container kavka with port 9092 published, and wait until it is healthy."""
+    podman("run", "--detach", "--name=kavka", "--publish=9092:9092", *options, image, *command)
+
+    def is_ready() -> bool:
+        assert states()["kavka"]["Running"], podman("logs", "kavka")
+        return is_healthy("kavka")
+
+    wait_for("the health check", is_ready)
+
+
 def cached(name: str, inputs: object, make: Callable[[Path], object]) -> Path:
     """Return a directory that ``make`` has filled, now or in an earlier run with these inputs."""
     path = CACHE / f"{name}-{hashlib.sha256(repr(inputs).encode()).hexdigest()[:12]}"
@@ -143,7 +158,14 @@ def _wheels() -> Path:
     return cached("wheels", names, lambda path: run(*pip, "--dest", path, *names))
 
 
-def _build(image: str, debian: Path, debs: Path, wheels: Path) -> None:
+def _downloads(context: Path) -> tuple[Path, Path, Path]:
+    """Return the base, the Debian packages and the wheels for a build."""
+    return cached("debian", "bookworm", _debian), _debs(context), _wheels()
+
+
+def build(image: str, context: Path) -> None:
+    """Build an image. Inside :func:`engine`, it can use only the packages of the engine's own."""
+    debian, debs, wheels = _downloads(context)
     base = f"localhost/{debian.name}"
     if run("podman", "image", "exists", base, check=False).returncode:
         run(
@@ -154,7 +176,7 @@ def _build(image: str, debian: Path, debs: Path, wheels: Path) -> None:
         "--format=docker",  # the OCI format has no health check
         "--ulimit=nofile=4096:4096", "--ulimit=nproc=4096:4096",
         f"--volume={debs}:/mnt/debs:ro", f"--volume={wheels}:/mnt/wheels:ro",
-        f"--build-arg=BASE={base}", _CONTEXTS[image],
+        f"--build-arg=BASE={base}", context,
     )  # fmt: skip
 
 
@@ -202,11 +224,11 @@ def engine() -> Iterator[None]:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the test files may run in parallel
         (CACHE / "containers.conf").write_text(_CONTAINERS_CONF)
         (CACHE / "storage.conf").write_text(_STORAGE_CONF)
-        debian, wheels = cached("debian", "bookworm", _debian), _wheels()
-        debs = {image: _debs(context) for image, context in _CONTEXTS.items()}
+        for context in _CONTEXTS.values():
+            _downloads(context)
         cleanup.enter_context(private_network())
-        for image in _CONTEXTS:
-            _build(image, debian, debs[image], wheels)
+        for image, context in _CONTEXTS.items():
+            build(image, context)
         SOCKET.unlink(missing_ok=True)
         service = subprocess.Popen(
             ["podman", "system", "service", "--time=0", ENVIRONMENT["DOCKER_HOST"]],

@@ -16,20 +16,12 @@ from tests.containers import clients
 from tests.containers.podman import podman, run, states
 from tests.drills.network import CLIENTS
 from tests.support.broker_process import wait_for
-from tests.support.zookeeper import ZooKeeper
 
 pytestmark = pytest.mark.long
 
 FILES = Path(__file__).with_name("compose")
 WITH_INITIAL_TOPIC = ("bitnami-kraft", "confluent-zookeeper", "wurstmeister")
 WITH_REGISTRY = ("broker-as-registry", "confluent-registry")
-
-
-@pytest.fixture(scope="module")
-def zookeeper(running_engine, tmp_path_factory):
-    server = ZooKeeper(tmp_path_factory.mktemp("zookeeper"), "clientPortAddress=0.0.0.0\n").start()
-    yield server
-    server.stop()
 
 
 def client_settings(name, secrets):

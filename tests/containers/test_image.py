@@ -7,22 +7,13 @@ import time
 import pytest
 
 from tests.containers import clients
-from tests.containers.podman import IMAGE, podman, run
+from tests.containers.podman import IMAGE, is_healthy, podman, run, start
 from tests.support.broker_process import wait_for
 from tests.support.image import pinned_requirements
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("engine")]
 
 CLIENT = {"bootstrap.servers": "localhost:9092"}
-
-
-def is_healthy(name):
-    return run("podman", "healthcheck", "run", name, check=False).returncode == 0
-
-
-def start(*options, command=()):
-    podman("run", "--detach", "--name=kavka", "--publish=9092:9092", *options, IMAGE, *command)
-    wait_for("the health check", lambda: is_healthy("kavka"))
 
 
 def test_the_documented_container_serves_scripts_and_stops_cleanly():

@@ -170,7 +170,8 @@ def serve(settings: _SettingOptions, for_tests: _TestOptions, ephemeral: bool) -
     if not ephemeral:
         _reject_test_options(for_tests)
     selection = _chaos_selection(for_tests)
-    loaded = _load(settings, ephemeral)
+    loaded, file = _load(settings, ephemeral)
+    _print_errors(file.notes)
     _print_warnings(loaded, settings.assignments, ephemeral)
     uses_kafka_env = settings.kafka_env or variables.kafka_env_enabled(os.environ)
     topics = images.initial_topics(os.environ) if uses_kafka_env else []
@@ -178,7 +179,7 @@ def serve(settings: _SettingOptions, for_tests: _TestOptions, ephemeral: bool) -
 
     gc.disable()  # startup creates only long-lived objects; the broker re-enables collection
     if not ephemeral:
-        return _serve_machine(loaded.config, topics, ready_file)
+        return _serve_machine(loaded.config, topics, ready_file, file.adopted)
     if topics:
         _print_errors(["Ignoring KAFKA_CREATE_TOPICS, which does not apply to --ephemeral"])
     return _serve_ephemeral(loaded.config.static, for_tests, selection, ready_file)
@@ -202,7 +203,9 @@ def _reject_test_options(options: _TestOptions) -> None:
         raise click.UsageError("--chaos and --chaos-seed require --ephemeral")
 
 
-def _load(options: _SettingOptions, ephemeral: bool) -> load.LoadedConfig:
+def _load(
+    options: _SettingOptions, ephemeral: bool
+) -> tuple[load.LoadedConfig, load.ContainerFile]:
     """Read the file, the environment and the options. Raises UsageError and ConfigError."""
     assignments = list(options.assignments)
     if options.data_dir is not None:
@@ -214,14 +217,22 @@ def _load(options: _SettingOptions, ephemeral: bool) -> load.LoadedConfig:
     if options.port is not None:
         assignments.append(f"port={options.port}")
 
-    read = partial(load.read, options.path, os.environ, kafka_env=options.kafka_env)
-    loaded = read(assignments)
+    read = partial(load.read_for_start, options.path, os.environ, kafka_env=options.kafka_env)
+    if not ephemeral:  # such a broker gets its listeners later
+        read = partial(read, check=_rehearse)
+    loaded, file = read(assignments)
     if options.port is not None and loaded.config.get_optional_str("listeners"):
         raise click.UsageError("--port cannot be used with the listeners setting")
     if options.schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         address = _default_registry_address(loaded.config, ephemeral)
         return read([*assignments, f"{SCHEMA_REGISTRY_SETTING}={address}"])
-    return loaded
+    return loaded, file
+
+
+def _rehearse(config: "BrokerConfig") -> None:
+    from kavka.cli.machine.rehearsal import rehearse  # only some containers need it
+
+    rehearse(config)
 
 
 def _default_registry_address(config: "BrokerConfig", ephemeral: bool) -> str:
@@ -246,7 +257,10 @@ def _print_warnings(loaded: load.LoadedConfig, assignments: Iterable[str], ephem
 
 
 def _serve_machine(
-    config: "BrokerConfig", topics: list[images.InitialTopic], ready_file: str | None
+    config: "BrokerConfig",
+    topics: list[images.InitialTopic],
+    ready_file: str | None,
+    adopted: tuple[str, ...] | None,
 ) -> int:
     """Run this machine's only broker in this process, or several under a supervisor."""
     if _has_siblings(config):
@@ -258,14 +272,15 @@ def _serve_machine(
         config, *others = configs.values()
         if others:
             gc.enable()
-            return supervisor.run(configs, {"topics": topics, "ready_file": ready_file})
+            duties = {"topics": topics, "ready_file": ready_file, "adopted": adopted}
+            return supervisor.run(configs, duties)
     from kavka.broker.server import run
 
-    if not topics and not ready_file:
+    if not topics and not ready_file and adopted is None:
         return run(config)
     from kavka.cli.machine import serving
 
-    return run(config, partial(serving.run, topics=topics, ready_file=ready_file))
+    return run(config, partial(serving.run, topics=topics, ready_file=ready_file, adopted=adopted))
 
 
 def _has_siblings(config: "BrokerConfig") -> bool:

@@ -19,6 +19,7 @@ _WRITABLE: Final = (
     "/opt/kafka/config", "/opt/bitnami/kafka/config", "/etc/confluent/docker",
 )  # fmt: skip
 _SCRIPT_DIRECTORIES: Final = ("/opt/kafka/bin", "/opt/bitnami/kafka/bin", "/usr/bin")
+_CONFIG_DIRECTORIES: Final = ("/etc/kafka", "/opt/kafka/config", "/opt/bitnami/kafka/config")
 
 # Scripts that start another program need bash. Debian's sh drops variables whose names have a
 # hyphen, such as KAFKA_LISTENER_NAME_A_SCRAM-SHA-256_SASL_JAAS_CONFIG.
@@ -139,6 +140,11 @@ def install(root: Path) -> None:
         # Testcontainers and older Compose files edit Confluent's steps before they run them.
         _write(root, name, text, 0o777 if name.startswith("/etc/confluent/") else 0o755)
     _write(root, "/zookeeper.properties", "", 0o666)  # Testcontainers overwrites it
+    for directory in _CONFIG_DIRECTORIES:  # the images' manuals pass these to the console tools
+        for role in ("consumer", "producer"):
+            _write(root, f"{directory}/{role}.properties", "", 0o666)
+    # Rust's Testcontainers module puts its start script here. The sticky bit protects bin/.
+    (root / "opt/kafka").chmod(0o1777)
     for name in _WRITABLE:
         path = root / name.lstrip("/")
         path.mkdir(parents=True, exist_ok=True)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from kavka.config.option import ConfigError
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.controller.operations import NewTopic
 from kavka.runtime.loggers import get_logger
@@ -32,12 +33,19 @@ _INVALID: Final = (
 )
 
 
-async def run(server: "Server", topics: "Sequence[InitialTopic]", ready_file: str | None) -> None:
-    """Create ``topics``, and keep ``ready_file`` fresh until cancelled.
+async def run(
+    server: "Server",
+    topics: "Sequence[InitialTopic]",
+    ready_file: str | None,
+    adopted: Sequence[str] | None = None,
+) -> None:
+    """Record the ``adopted`` settings, create ``topics``, and keep ``ready_file`` fresh.
 
     A topic that needs more brokers does not delay readiness, because those brokers may be waiting
     for this one to become healthy.
     """
+    if adopted is not None:
+        await _record(server.broker.config.log_dirs, adopted)
     missing = [
         NewTopic(each.name, each.partitions, each.replication_factor, configs=dict(each.configs))
         for each in topics
@@ -78,6 +86,15 @@ def readiness(path: str | None, address: str) -> Iterator[Callable[[], None]]:
     finally:
         with contextlib.suppress(OSError):  # reported above
             Path(path).unlink()
+
+
+async def _record(log_dirs: Sequence[str], adopted: Sequence[str]) -> None:
+    from kavka.config import file_adoption
+
+    try:
+        await asyncio.to_thread(file_adoption.record, log_dirs, adopted)
+    except (OSError, ConfigError) as error:
+        log.warning("Cannot record which settings of the mounted file apply: %s", error)
 
 
 def _local_address(server: "Server") -> str:
