@@ -134,8 +134,7 @@ def _read_as_image(
         )
         warnings += left_out
     loaded = assemble(from_file)
-    if given is None:
-        warnings += image_files.unread_settings(environment, path)
+    warnings += image_files.unread_settings(environment, path)
     warnings += image_files.unsupported(environment)
     loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))
     return loaded, ContainerFile(

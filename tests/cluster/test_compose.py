@@ -21,7 +21,7 @@ from kavka.security.tls.generate import (
     key_pem,
 )
 from tests.support.broker_process import free_port, wait_for
-from tests.support.image import image_environment
+from tests.support.image import image_environment, move_image_files
 
 COMPOSE = tomllib.loads(Path(__file__).with_name("compose_environments.toml").read_text())
 STORE_PASSWORD = "store-secret"
@@ -97,6 +97,7 @@ def test_a_compose_environment_starts_a_broker(name, secrets, tmp_path, monkeypa
     mounted = tmp_path / "server.properties"
     if "properties" in compose:
         mounted.write_text("\n".join(compose["properties"].format(secrets=secrets).split()))
+    move_image_files(monkeypatch, tmp_path)
     monkeypatch.setattr(images, "MOUNTED_FILES", (str(mounted),))
     monkeypatch.setattr(images, "SECRETS_DIR", str(secrets))
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from kavka.cli.machine.rehearsal import rehearse
-from kavka.config import file_adoption, image_files, images, jaas, load, volumes
+from kavka.config import file_adoption, images, jaas, load, volumes
 from kavka.config.option import ConfigError
 from kavka.storage.directories import meta
 from tests.support.broker_process import free_port
-from tests.support.image import image_environment
+from tests.support.image import image_environment, move_image_files
 
 AUTHORIZER = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
 FOREVER = "log.retention.hours=-1"
@@ -24,13 +24,9 @@ class Container:
     def __init__(self, root, monkeypatch):
         self.root = root
         self.own = root / "own"
-        self.base, self.appended = root / "server.properties", root / "kafka.properties"
+        self.base, self.appended = root / "base.properties", root / "kafka.properties"
         self.listener = f"PLAINTEXT://127.0.0.1:{free_port()}"
-        monkeypatch.setattr(image_files, "BASE_FILE", str(self.base))
-        monkeypatch.setattr(image_files, "APPENDED_FILE", str(self.appended))
-        monkeypatch.setattr(image_files, "UNREAD_FILES", (str(root / "unread.properties"),))
-        monkeypatch.setattr(image_files, "SCRIPTS", (str(root / "*.sh"),))
-        monkeypatch.setattr(image_files, "LOGGING_FILES", (str(root / "*log4j*"),))
+        move_image_files(monkeypatch, root)
         monkeypatch.setattr(images, "MOUNTED_FILES", (str(root / "shared.properties"),))
         monkeypatch.setattr(images, "CERTS_DIRS", (str(root),))
         monkeypatch.setattr(volumes, "MOUNT_TABLE", str(root / "mountinfo"))
@@ -89,10 +85,12 @@ def test_appended_lines_override_only_kafkas_variables(container):
     assert partitions(KAFKA_NUM_PARTITIONS="6") == 6
 
 
-def test_the_files_are_not_read_outside_the_image(container):
+def test_only_the_images_own_broker_reads_the_files(container):
     container.base.write_text(FOREVER)
     loaded = load.read(None, {"JMX_PORT": "1"}, kafka_env=True)
     assert (loaded.config.static, loaded.warnings) == ({}, ())
+    of_fixture = container.start(KAVKA_READY_FILE="")
+    assert of_fixture.retention_ms != -1 and not container.log
 
 
 def test_whatever_is_not_read_or_run_is_named(container):
@@ -138,6 +136,7 @@ def test_the_file_does_not_put_data_outside_the_volumes(container):
     container.mount("/scratch", "tmpfs")
     assert container.start("log.dirs=/scratch/kafka-logs").log_dirs == [str(container.own)]
     assert "no volume is mounted" in container.log
+    assert container.start("log.dirs=").log_dirs == [str(container.own)]
 
 
 def test_a_start_without_the_file_does_not_hide_its_data(container):

@@ -5,13 +5,14 @@ import pytest
 from kavka.config import images, jaas, volumes
 from kavka.config.load import load, read
 from kavka.config.option import ConfigError
-from tests.support.image import image_environment
+from tests.support.image import image_environment, move_image_files
 
 PLAIN_JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 
 
 @pytest.fixture(autouse=True)
 def mounts(tmp_path, monkeypatch):
+    move_image_files(monkeypatch, tmp_path)
     monkeypatch.setattr(images, "MOUNTED_FILES", (str(tmp_path / "mounted.properties"),))
     monkeypatch.setattr(images, "SECRETS_DIR", str(tmp_path))
     monkeypatch.setattr(images, "CERTS_DIRS", (str(tmp_path),))
