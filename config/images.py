@@ -134,6 +134,7 @@ class ImageEnvironment(NamedTuple):
     """Whether the image would advertise the container's host name rather than localhost."""
     warnings: tuple[str, ...] = ()
     is_enabled: bool = True
+    """False if the variables of Kafka's images are not read."""
     is_broker: bool = True
     """False in a container that replaces Confluent's schema registry."""
 
@@ -425,13 +426,7 @@ def with_bitnami_client(
     Raises ConfigError.
     """
     environment, _ = with_secrets(environment)
-    listener = environment.get("KAFKA_CLIENT_LISTENER_NAME") or "CLIENT"
-    protocols = ""
-    for prefix in (_BITNAMI_PREFIX, _PREFIX):
-        protocols = protocols or environment.get(f"{prefix}LISTENER_SECURITY_PROTOCOL_MAP", "")
-    protocol = (
-        entries_by_name(protocols.upper()).get(listener.upper(), "").partition(":")[2].strip()
-    )
+    protocol = _client_protocol(environment)
     added = {}
     passwords = _client_passwords(environment)
     if protocol.startswith("SASL_") and passwords and "security.protocol" not in values:
@@ -449,6 +444,15 @@ def with_bitnami_client(
         added |= {each.name: each.value for each in _bitnami_tls(environment)}
         added.pop("ssl.client.auth", None)
     return {**added, **values}
+
+
+def _client_protocol(environment: Mapping[str, str]) -> str:
+    """Return the security protocol of the listener that Bitnami's image considers the clients'."""
+    listener = environment.get("KAFKA_CLIENT_LISTENER_NAME") or "CLIENT"
+    name = "LISTENER_SECURITY_PROTOCOL_MAP"
+    text = environment.get(_BITNAMI_PREFIX + name) or environment.get(_PREFIX + name, "")
+    entry = entries_by_name(text.upper()).get(listener.upper(), "")
+    return entry.partition(":")[2].strip()
 
 
 def _jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEntry]]:

@@ -143,6 +143,13 @@ def test_a_mounted_authorizer_bars_clients_and_a_later_mistake_does_not_admit_th
     assert done.returncode == 1 and f"{BASE_FILE}, line 1" in done.stdout
 
 
+def test_several_brokers_in_a_container_record_the_settings_that_apply(wurstmeister, file):
+    file.write_text("log.retention.hours=-1")
+    several = ("--env=KAVKA_CFG_BROKERS_PER_MACHINE=2", "--env=KAVKA_CFG_BROKER_ID=1")
+    start(*wurstmeister, *several, f"--volume={file}:{BASE_FILE}:ro")
+    assert shell("cat /var/lib/kavka/.kavka_settings") == "log.retention.hours="
+
+
 def test_wurstmeisters_directory_is_served_or_named(wurstmeister):
     options = (*wurstmeister, "--volume=data:/kafka")
     start(*options, "--env=KAFKA_LOG_DIRS=/kafka/kafka-logs-one")  # stands in for that image
