@@ -64,7 +64,7 @@ def default_directory(environment: Mapping[str, str]) -> str | None:
         return own
     directory = DATA_DIRECTORIES[point]
     if point == _WURSTMEISTER_POINT and not has_data(directory):
-        of_host = f"{directory}-{environment.get('HOSTNAME') or os.uname().nodename}"
+        of_host = f"{directory}-{environment.get('HOSTNAME', '')}"
         if has_data(of_host):  # where that image keeps its data
             return of_host
     return directory
