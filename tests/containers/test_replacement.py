@@ -143,6 +143,13 @@ def test_a_mounted_authorizer_bars_clients_and_a_later_mistake_does_not_admit_th
     assert done.returncode == 1 and f"{BASE_FILE}, line 1" in done.stdout
 
 
+def test_a_directory_that_hides_its_file_is_named(file):
+    file.write_text(AUTHORIZER)
+    file.parent.chmod(0o700)
+    start(f"--volume={file.parent}:/opt/kafka/config")
+    assert "cannot enter /opt/kafka/config, so a settings file" in podman("logs", "kavka")
+
+
 def test_several_brokers_in_a_container_record_the_settings_that_apply(wurstmeister, file):
     file.write_text("log.retention.hours=-1")
     several = ("--env=KAVKA_CFG_BROKERS_PER_MACHINE=2", "--env=KAVKA_CFG_BROKER_ID=1")
