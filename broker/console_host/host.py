@@ -418,8 +418,10 @@ def _bound(address: Endpoint, setting: str = SETTING) -> list[socket.socket]:
             sock.setblocking(False)
             platform.allow_rebind(sock)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            dual_stack = family == socket.AF_INET6 and not address.host
             if family == socket.AF_INET6:
-                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, bool(address.host))
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
+            platform.require_unshared_port(family, host, port, dual_stack=dual_stack)
             sock.bind((host, port))
             sock.listen(LISTEN_BACKLOG)  # until then, another starting broker could take the port
             port = sock.getsockname()[1]

@@ -149,10 +149,11 @@ class Listener:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, self._send_buffer)
             if self._receive_buffer is not None:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, self._receive_buffer)
+            # As in Java, the IPv6 wildcard also accepts IPv4 clients.
+            dual_stack = family == socket.AF_INET6 and not self.endpoint.routable_host
             if family == socket.AF_INET6:
-                # As in Java, the IPv6 wildcard also accepts IPv4 clients.
-                only_v6 = bool(self.endpoint.routable_host)
-                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, only_v6)
+                sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, not dual_stack)
+            platform.require_unshared_port(family, host, port, dual_stack=dual_stack)
             sock.bind((host, port))
         except OSError:
             sock.close()

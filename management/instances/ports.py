@@ -136,6 +136,7 @@ def is_free(port: int, host: str) -> bool:
     with socket.socket() as probe:
         platform.allow_rebind(probe)
         try:
+            platform.require_unshared_port(socket.AF_INET, host, port)
             probe.bind((host, port))
         except OverflowError:
             return True  # the broker reports that the port is out of range

@@ -21,6 +21,7 @@ from kavka.replication.membership import known_brokers
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
+from kavka.runtime import platform
 from kavka.runtime.loggers import get_logger
 from kavka.storage.directories.further import further_with_logs
 from kavka.storage.directories.meta import LogDirectoryError, read_meta
@@ -177,6 +178,7 @@ def _require_free_ports(broker_id: int, config: BrokerConfig) -> None:
         try:
             for family, host in bind_addresses(each.host, each.port):
                 both = family == socket.AF_INET6 and not each.host
+                platform.require_unshared_port(family, host, each.port, dual_stack=both)
                 socket.create_server((host, each.port), family=family, dualstack_ipv6=both).close()
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno and error.errno > 0 else error

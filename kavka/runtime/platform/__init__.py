@@ -43,6 +43,7 @@ from kavka.runtime.platform.owners import (
     other_owner,
     set_owner,
 )
+from kavka.runtime.platform.ports import require_unshared_port
 from kavka.runtime.platform.processes import (
     ProcessHandle,
     adopt_orphans,
@@ -138,6 +139,7 @@ __all__ = [
     "read_buffers",
     "read_direct",
     "remove_signal_handler",
+    "require_unshared_port",
     "secret_file",
     "send_buffers",
     "send_file",

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kavka.broker.controlled_time import ControlledClock
 from kavka.config.limits import LISTEN_BACKLOG
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
+from kavka.runtime import platform
 from kavka.runtime.addresses import format_address, split_address
 
 if TYPE_CHECKING:
@@ -121,6 +122,7 @@ class FixtureRegistry:
 
         family = socket.AF_INET6 if ":" in self._host else socket.AF_INET
         try:
+            platform.require_unshared_port(family, self._host, self._port)
             listener = socket.create_server(
                 (self._host, self._port), family=family, backlog=LISTEN_BACKLOG
             )
