@@ -149,6 +149,11 @@ def _socket_from_psutil(ends: list[tuple[str, int]]) -> _Socket | None:
         with contextlib.suppress(psutil.Error):  # only root can see the sockets of other users
             for link in platform.tcp_connections(process):
                 found = (each for each in (link.laddr, link.raddr) if each)
-                if [(each[0].removeprefix(_MAPPED), each[1]) for each in found] == ends:
+                if [(_unmapped(each[0]), each[1]) for each in found] == ends:
                     return _Socket(process.uids().effective, process.pid)
     return None
+
+
+def _unmapped(host: str) -> str:
+    """Return the IPv4 address in ``::ffff:127.0.0.1``, or in macOS's spelling ``::127.0.0.1``."""
+    return host.rpartition(":")[2] if "." in host else host

@@ -153,6 +153,8 @@ def simulate_macos():
     macos_fcntl()
     macos_sendfile()
     macos_sockets()
+    macos_shared_ports()
+    macos_socket_table()
     macos_file_names()
 
 
@@ -209,7 +211,11 @@ def macos_sendfile():
 
 
 def macos_sockets():
-    """Loopback has one IPv4 address. AF_UNIX has short paths, small buffers and no SEQPACKET."""
+    """Loopback has one IPv4 address. AF_UNIX has short paths, small buffers and no SEQPACKET.
+
+    KAVKA_SIMULATED_ALIASES lists further loopback addresses, as ``ifconfig lo0 alias`` adds them.
+    """
+    loopback = ("127.0.0.1", *os.environ.get("KAVKA_SIMULATED_ALIASES", "").split())
     socket.TCP_KEEPALIVE = 4  # Linux's TCP_KEEPIDLE
     real = socket.socketpair
 
@@ -221,7 +227,7 @@ def macos_sockets():
             if not isinstance(address, tuple):
                 if len(address) >= 104:
                     raise OSError("AF_UNIX path too long")
-            elif str(address[0]).startswith("127.") and address[0] != "127.0.0.1":
+            elif str(address[0]).startswith("127.") and address[0] not in loopback:
                 raise error(errno.EADDRNOTAVAIL)
 
     def socketpair(*arguments, **named):
@@ -232,6 +238,67 @@ def macos_sockets():
 
     sys.addaudithook(audit)
     socket.socketpair = socketpair
+
+
+def macos_shared_ports():
+    """With SO_REUSEADDR, a port is refused only if a server has it on the very same address.
+
+    Linux's SO_REUSEPORT lifts the other conflicts, so both servers must be simulated processes,
+    and must have named their port. A server on ``::`` is taken to have ``0.0.0.0`` too.
+    """
+
+    def listening(family, port):
+        # The doubled slash gets past hide_proc_and_sys.
+        table = "//proc/net/tcp6" if family == socket.AF_INET6 else "//proc/net/tcp"
+        if not os.path.exists(table):
+            return
+        with open(table) as rows:
+            for _, local, _, state, *_ in map(str.split, rows):
+                if state == "0A" and local.endswith(f":{port:04X}"):
+                    words = struct.iter_unpack(">I", bytes.fromhex(local.partition(":")[0]))
+                    packed = b"".join(struct.pack("=I", word) for (word,) in words)
+                    yield socket.inet_ntop(family, packed)
+
+    def is_taken(family, host, port):
+        if family == socket.AF_INET6:
+            return (host or "::") in listening(family, port)
+        if host in ("", "0.0.0.0") and "::" in listening(socket.AF_INET6, port):
+            return True
+        return socket.gethostbyname(host) in listening(family, port)
+
+    def audit(event, arguments):
+        if event != "socket.bind" or not isinstance(arguments[1], tuple):
+            return
+        sock, (host, port, *_) = arguments
+        if port and sock.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR):
+            if is_taken(sock.family, host, port):
+                raise error(errno.EADDRINUSE)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+
+    sys.addaudithook(audit)
+
+
+def macos_socket_table():
+    """psutil spells the IPv4 address of an IPv6 socket ``::127.0.0.1``, without ``ffff``."""
+
+    def respelled(end):
+        return end and end._replace(ip=end.ip.replace("::ffff:", "::"))
+
+    def with_spelling(execute, module):
+        execute(module)
+        real = module.Process.net_connections
+
+        def net_connections(self, kind="inet"):
+            return [
+                each._replace(laddr=respelled(each.laddr), raddr=respelled(each.raddr))
+                if each.family == socket.AF_INET6
+                else each
+                for each in real(self, kind)
+            ]
+
+        module.Process.net_connections = net_connections
+
+    ImportHook("psutil", with_spelling)
 
 
 def macos_file_names():
