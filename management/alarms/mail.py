@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 from kavka.management.alarms.channels import Mail
 from kavka.runtime.addresses import split_address
 from kavka.runtime.control_characters import escape_line, escape_text
+from kavka.runtime.host_name import reverse_host_name
 from kavka.runtime.texts import tr
 from kavka.runtime.tls_defaults import default_context
 
@@ -103,9 +104,16 @@ def _replies(refused: dict[str, tuple[int, bytes]]) -> dict[str, Reply]:
 
 def _connect(target: Mail, timeout: float) -> smtplib.SMTP:
     host, port = split_address(target.server)
-    if target.security == "tls":
-        return smtplib.SMTP_SSL(host, int(port), timeout=timeout, context=default_context())
-    return smtplib.SMTP(host, int(port), timeout=timeout)
+    name = reverse_host_name()  # smtplib's own lookup has no timeout
+    server = (
+        smtplib.SMTP_SSL(host, int(port), name, timeout=timeout, context=default_context())
+        if target.security == "tls"
+        else smtplib.SMTP(host, int(port), name, timeout=timeout)
+    )
+    if "." not in name and server.sock is not None:  # EHLO needs a full name or an address
+        address = server.sock.getsockname()[0]
+        server.local_hostname = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
+    return server
 
 
 def _log_in(server: smtplib.SMTP, user: str, password: str) -> None:

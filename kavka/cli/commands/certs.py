@@ -284,7 +284,9 @@ def _password(path: "Path") -> str:
 def _names(hosts: Sequence[str]) -> list[str]:
     import socket
 
-    machine = [socket.getfqdn(), socket.gethostname()]
+    from kavka.runtime.host_name import reverse_host_name
+
+    machine = [reverse_host_name(), socket.gethostname()]
     own = [name for name in machine if name.isascii() and "_" not in name]
     names = [host.strip().strip("[]") for host in hosts]
     if any(not name or "/" in name or " " in name for name in names):
