@@ -393,3 +393,12 @@ The limit exists because brokers list a node's children in a single response. It
 to each of these: topics, the ACL patterns of one resource type, users, client IDs, delegation
 tokens, and groups that commit with OffsetCommit v0.
 """
+
+# -- the test fixtures ---------------------------------------------------------------------
+
+FIXTURE_OPEN_FILES_MAX: Final = 65_536
+"""The highest open file limit that a fixture sets in its user's process.
+
+The user's child processes inherit the limit, and some programs size a table by it or close every
+descriptor up to it. This value lets a broker keep its maximum of segments open.
+"""

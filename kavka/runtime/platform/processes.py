@@ -26,16 +26,19 @@ def open_file_limit() -> int | None:
     return None if soft == _resource.RLIM_INFINITY else soft
 
 
-def raise_open_file_limit() -> None:
-    """Raise the limit on open file descriptors as far as the system allows.
+def raise_open_file_limit(at_most: int | None = None) -> None:
+    """Raise the limit on open file descriptors as far as the system allows, or to ``at_most``.
 
     The usual defaults, 1,024 on Linux and 256 on macOS, are too low for a broker.
     """
     if _resource is None or (soft := open_file_limit()) is None:
         return
     hard = _resource.getrlimit(_resource.RLIMIT_NOFILE)[1]
-    # macOS reports an unlimited hard limit, but rejects a soft limit above OPEN_MAX.
-    for limit in (hard, _MACOS_OPEN_MAX):
+    wanted = hard
+    if at_most is not None and (hard == _resource.RLIM_INFINITY or hard > at_most):
+        wanted = at_most
+    # macOS reports an unlimited hard limit, but some versions reject a soft limit above OPEN_MAX.
+    for limit in (wanted, _MACOS_OPEN_MAX):
         if limit > soft or limit == _resource.RLIM_INFINITY:
             with contextlib.suppress(OSError, ValueError):
                 _resource.setrlimit(_resource.RLIMIT_NOFILE, (limit, hard))

@@ -75,12 +75,13 @@ def kavka_broker(pytestconfig: pytest.Config) -> "Iterator[EmbeddedBroker]":
 
     from kavka.broker.embed import EmbeddedBroker
     from kavka.broker.world import World
+    from kavka.config.limits import FIXTURE_OPEN_FILES_MAX
     from kavka.runtime import platform
     from kavka.testing.brokers import environment
     from kavka.testing.fixtures.base import SETTINGS
     from kavka.testing.interceptor import Interceptor
 
-    platform.raise_open_file_limit()
+    platform.raise_open_file_limit(FIXTURE_OPEN_FILES_MAX)
     clock = environment.FixtureClock()  # keeps producers working in tests that freeze time
     world = World(clock, new_event_loop=clock.new_event_loop)
     if not is_sweep(pytestconfig.option):  # which adds its own interceptor

@@ -48,6 +48,7 @@ def serve(
 
     Raises ConfigError, StartupError or ValueError if the broker cannot start.
     """
+    platform.raise_open_file_limit()  # this process is not the user's, so it needs no cap
     parent_is_running = platform.watch_parent()
     stop = StopRequest()
     folder = settings.get("log.dirs")
