@@ -180,6 +180,11 @@ class LogReader:
             position += len(chunk)
         return True
 
+    def has_end_changed(self) -> bool:
+        """Return whether a broker has since appended a batch at ``end``, or cut the file there."""
+        with LogReader(self._fs, self.path) as again:
+            return again.size == self.end or again.batch_at(self.end) is not None
+
     def read(self, batch: Batch) -> memoryview:
         """Return a whole batch, decrypted if necessary. Raises KafkaError."""
         if batch.size > DECOMPRESSED_BATCH_BYTES_MAX:

@@ -6,8 +6,8 @@ Differences from the tool in Kafka 4.x:
 * Control characters in keys, values and header keys are escaped, so each record is one line.
 * An unreadable file gives a one-line error and the other files are still dumped. Kafka exits with a
   stack trace.
-* Trailing zeros (the preallocated space of an active segment) are reported as "invalid bytes".
-  Kafka prints a stack trace.
+* The preallocated zeros of an active segment are skipped, and other trailing zeros are reported as
+  "invalid bytes". Kafka prints a stack trace for both.
 * Records in formats v0 and v1 have no ``isValid`` and ``crc`` of their own. The preceding batch
   line has them.
 * The first offset of a log is never reported as non-consecutive. Kafka reports it unless it is 0.
@@ -25,6 +25,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import MAX_SEQUENCE, NO_TIMESTAMP
 from kavka.storage import checkpoints
 from kavka.storage.checkpoints import CorruptCheckpoint
+from kavka.storage.directories.meta import CLEAN_SHUTDOWN
 from kavka.storage.encryption.keys import NO_KEYS, Keyring
 from kavka.storage.fs import FileSystem
 from kavka.storage.inspect.batches import LogReader
@@ -37,6 +38,7 @@ from kavka.storage.names import (
     SNAPSHOT_SUFFIX,
     TIME_INDEX_SUFFIX,
     TXN_INDEX_SUFFIX,
+    parse_segment_file,
     segment_file,
     split_suffix,
 )
@@ -165,11 +167,22 @@ class Dumper:
         if path.endswith(LOG_SUFFIX):
             yield f"Log starting offset: {_base_offset(path)}"
         with LogReader(self._fs, path, self._keys) as reader:
-            dump = LogDump(reader, self._options.log, self._warn)
+            dump = LogDump(reader, self._options.log, self._warn, lambda: self._is_active(path))
             yield from dump.lines()
         self.failed |= dump.damaged
         if dump.jumps:
             self._jumps[os.path.abspath(path)] = dump.jumps
+
+    def _is_active(self, path: str) -> bool:
+        """Return whether a file is its partition's last segment, and no shutdown has closed it."""
+        partition, name = os.path.split(os.path.abspath(path))
+        try:
+            if self._fs.exists(os.path.join(os.path.dirname(partition), CLEAN_SHUTDOWN)):
+                return False
+            logs = [each for each in self._fs.listdir(partition) if each.endswith(LOG_SUFFIX)]
+        except OSError:  # the user may read only the file itself
+            return False
+        return name == max(filter(parse_segment_file, logs), default=None)
 
     # -- indexes ------------------------------------------------------------------------------
 

@@ -75,15 +75,21 @@ class LogDump:
     """The dump of one log file.
 
     Afterwards, ``jumps`` lists the gaps between record offsets, and ``damaged`` is true if the
-    records of any batch could not be read.
+    records of any batch could not be read. ``is_active`` returns whether the file is a segment that
+    a broker may append to.
     """
 
     def __init__(
-        self, reader: LogReader, options: LogDumpOptions, warn: Callable[[str], None]
+        self,
+        reader: LogReader,
+        options: LogDumpOptions,
+        warn: Callable[[str], None],
+        is_active: Callable[[], bool],
     ) -> None:
         self._reader = reader
         self._options = options
         self._warn = warn
+        self._is_active = is_active
         self._last_offset: int | None = None
         self.jumps: list[OffsetJump] = []
         self.damaged = False
@@ -91,17 +97,27 @@ class LogDump:
     def lines(self) -> Iterator[str]:
         """Yield all output lines."""
         reader, options = self._reader, self._options
+        is_last_batch_valid = True
         for batch in reader.batches():
             if batch.position + batch.size > options.max_bytes:
                 return
-            yield _batch_line(batch, reader.checksum_ok(batch))
+            is_last_batch_valid = reader.checksum_ok(batch)
+            yield _batch_line(batch, is_last_batch_valid)
             if options.deep or options.data:
                 yield from self._record_lines(batch)
-        if reader.end < reader.size <= options.max_bytes:
+        has_tail = reader.end < reader.size <= options.max_bytes
+        # A write that is torn inside preallocated space leaves an invalid batch, and then zeros.
+        if has_tail and not (is_last_batch_valid and self._is_tail_preallocated()):
             yield (
                 f"Found {reader.size - reader.end} invalid bytes at the end of "
                 f"{os.path.basename(reader.path)}"
             )
+
+    def _is_tail_preallocated(self) -> bool:
+        reader = self._reader
+        if reader.only_zeros(reader.end) and self._is_active():
+            return True
+        return reader.has_end_changed()  # a running broker has used the space during the dump
 
     def _record_lines(self, batch: Batch) -> Iterator[str]:
         try:

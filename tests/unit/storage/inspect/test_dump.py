@@ -25,7 +25,7 @@ from kavka.storage.inspect.decoders import (
     decode_offsets_record,
     decode_transaction_record,
 )
-from kavka.storage.inspect.dump import DumpOptions
+from kavka.storage.inspect.dump import Dumper, DumpOptions
 from kavka.storage.inspect.dump_log import LogDumpOptions
 from kavka.storage.producers.entry import BatchMetadata, ProducerEntry
 from kavka.storage.producers.snapshots import encode_snapshot
@@ -162,6 +162,52 @@ def test_corruption_is_reported_and_the_rest_is_dumped(tmp_path: Path) -> None:
         f"{tmp_path}/{9:020}.log cannot be read: No such file or directory",
     ]
     assert failed
+
+
+def batch_at(offset: int) -> bytes:
+    return bytes(build_batch([Record(offset, NOW, None, b"value")], base_offset=offset))
+
+
+@pytest.mark.parametrize(
+    ("tail", "other_file", "invalid"),
+    [
+        pytest.param(b"", None, None, id="active"),
+        pytest.param(b"", f"t-0/{1:020}.snapshot", None, id="active with a later snapshot"),
+        pytest.param(b"", f"t-0/{1:020}.log", 1000, id="rolled"),
+        pytest.param(b"", ".kafka_cleanshutdown", 1000, id="shut down"),
+        pytest.param(batch_at(1)[:10], None, 1010, id="torn header"),
+        pytest.param(batch_at(1)[:-4], None, 996, id="torn records"),
+        pytest.param(bytes(100) + b"x", None, 1101, id="bytes amid the zeros"),
+    ],
+)
+def test_only_the_zeros_of_a_healthy_active_segment_are_skipped(
+    tmp_path: Path, tail: bytes, other_file: str | None, invalid: int | None
+) -> None:
+    (tmp_path / "t-0").mkdir()
+    log = write(tmp_path / "t-0", f"{ZERO}.log", batch_at(0), tail, bytes(1000))
+    if other_file:
+        (tmp_path / other_file).touch()
+    found = [line for line in dump(log)[0] if line.startswith("Found")]
+    assert found == ([f"Found {invalid} invalid bytes at the end of {ZERO}.log"] if invalid else [])
+
+
+@pytest.mark.parametrize("event", ["append", "roll"])
+def test_a_segment_that_is_written_during_its_dump_is_not_invalid(
+    tmp_path: Path, event: str
+) -> None:
+    log = write(tmp_path, f"{ZERO}.log", batch_at(0), bytes(1000))
+    shown: list[str] = []
+
+    def show(line: str) -> None:
+        shown.append(line)
+        if line.startswith("baseOffset") and event == "append":
+            log.write_bytes(batch_at(0) + batch_at(1) + bytes(1000))
+        elif line.startswith("baseOffset"):
+            log.write_bytes(batch_at(0))
+            write(tmp_path, f"{1:020}.log", batch_at(1))
+
+    Dumper(FS, DumpOptions(), show, shown.append).dump(str(log))
+    assert shown[-1].startswith("baseOffset: 0 ")
 
 
 def test_message_formats_v0_and_v1_are_dumped(tmp_path: Path) -> None:
