@@ -80,6 +80,7 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
         chosen=chosen,
         resources=resources,
         charts=charts,
+        step=reader.step,
         ranges=RANGES,
     )
 
@@ -105,6 +106,12 @@ class _Reader:
         self._seconds = RANGES[query.range]
         self._compare = query.compare
         self._now = int(time.time())
+        self.step: int | None = None
+        """The seconds between the history's points, or None for the live metrics."""
+        if self._compare:
+            self.step = step_for(2 * self._seconds)
+        elif self._seconds != recent.SECONDS:
+            self.step = step_for(self._seconds)
 
     async def overlaid(self, metric: Metric, keys: list[Key]) -> Chart:
         """Return a chart of a metric, with one line for each of ``keys``."""
@@ -121,9 +128,9 @@ class _Reader:
     async def _series(self, metric: Metric, key: Key) -> Series:
         label = broker_label(key[0]) if metric.dimension == BROKER else title_of(metric)
         seconds = self._seconds
-        if seconds == recent.SECONDS and not self._compare:
+        step = self.step
+        if step is None:
             return Series(label, self._metrics.live.points(metric.name, key, self._now))
-        step = step_for(2 * seconds if self._compare else seconds)
         # End the chart at the last complete interval, because an interval's value is recorded only
         # after the interval has ended.
         until = self._now - _RECORDING_SECONDS

@@ -66,3 +66,18 @@ def test_every_range_has_charts_with_short_titles(browser, period):
         "Topics",
         "Partitions",
     ]
+
+
+@pytest.mark.parametrize(
+    ("period", "when"),
+    [
+        ("range=15m", "New activity appears here within 30 seconds."),
+        ("range=15m&compare=true", "A point is added every 1 min."),
+        ("range=30d", "A point is added every 60 min."),
+    ],
+)
+def test_an_empty_chart_says_when_values_will_come(browser, period, when):
+    text = browser.get(f"/monitoring?of=topic&topic=never-written&{period}").text
+    notes = re.findall(r'class="no-data">([^<]*)', text)
+    assert notes
+    assert all(each.endswith(when) for each in notes)
