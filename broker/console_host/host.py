@@ -106,12 +106,13 @@ async def hold_console(config: "BrokerConfig") -> list[socket.socket]:
         try:
             return await _bound_when_free(address, SETTING)
         except ListenError:
-            if _is_explicit(config):
+            if is_explicit(config):
                 raise
     return []
 
 
-def _is_explicit(config: "BrokerConfig") -> bool:
+def is_explicit(config: "BrokerConfig") -> bool:
+    """Return whether the user has chosen the console's address, so that a start needs it."""
     return config.is_set(SETTING) and SETTING not in config.image_defaults
 
 
@@ -168,7 +169,7 @@ class ManagementHost:
 
         Connections that arrive before :meth:`start` wait in the backlog, unless the start is slow.
         """
-        if self._address is not None and not self._sockets and _is_explicit(self._config):
+        if self._address is not None and not self._sockets and is_explicit(self._config):
             self._sockets = await _bound_when_free(self._address, SETTING)
         if self._registry_address is not None:
             self._registry_sockets = await _bound_when_free(

@@ -73,7 +73,7 @@ class KeyManager:
             keys = await self._loop.run_in_executor(None, self._load, self._config)
             await self._in_each_directory(partial(self._check, keys))
             if not keys and self._config.get_bool(ENABLE):
-                raise _needs_a_key()
+                raise needs_a_key()
             self._add_to_keyring(keys)
         self._config.on_replaced(self._reload)
 
@@ -89,7 +89,7 @@ class KeyManager:
         """
         if not _is_set(config):
             if config.get_bool(ENABLE):
-                raise _needs_a_key()
+                raise needs_a_key()
         elif LOCATION in config.dynamic_broker:
             is_moved = config.get_optional_str(LOCATION) != self._config.get_optional_str(LOCATION)
             # Setting the location is how a key is rotated, which must not seem to succeed.
@@ -224,7 +224,8 @@ def _is_set(config: BrokerConfig) -> bool:
     return any(config.get_optional_str(name) for name in (LOCATION, COMMAND))
 
 
-def _needs_a_key() -> ConfigError:
+def needs_a_key() -> ConfigError:
+    """Return the error for a configuration that enables encryption without a key."""
     return ConfigError(ENABLE, f"{ENABLE} needs a key: set {LOCATION}", (LOCATION,))
 
 

@@ -155,6 +155,16 @@ IMPOSSIBLE = [
     ["listeners=SSL://127.0.0.1:0", "ssl.keystore.location=/missing.jks"],
     ["listeners=SASL_PLAINTEXT://127.0.0.1:0", "sasl.jaas.config=nonsense"],
     ["listener.security.protocol.map=PLAINTEXT:KERBEROS", "listeners=PLAINTEXT://127.0.0.1:0"],
+    ["management.listener=192.0.2.7:9999"],  # an address of the container's host
+    ["schema.registry.listener=192.0.2.7:8081"],
+    ["log.encryption.enable=true"],
+    ["log.encryption.key.location=/missing.key", "log.encryption.enable=true"],
+    ["log.encryption.key.command=missing-vault read key"],
+    [
+        "sasl.oauthbearer.jwks.endpoint.url=file:///missing.json",
+        "sasl.enabled.mechanisms=OAUTHBEARER",
+        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+    ],
 ]
 
 
@@ -167,7 +177,8 @@ def test_an_impossible_setting_stops_only_a_container_without_data(container, li
     assert config.retention_ms == -1
     assert "PLAINTEXT://127.0.0.1:0" not in map(str, config.listeners)
     assert "are NOT applied, so clients that they would bar are admitted" in container.log
-    left_out = {line.partition("=")[0] for line in lines}.difference(config.static)
+    settings = dict(line.split("=", 1) for line in lines)
+    left_out = [name for name, value in settings.items() if config.static.get(name) != value]
     assert left_out and all(name in container.log for name in left_out)
 
 
@@ -176,6 +187,16 @@ def test_a_listener_that_cannot_be_bound_is_left_out(container):
     with socket.create_server(("127.0.0.1", 0)) as taken:
         config = container.start(f"listeners=PLAINTEXT://127.0.0.1:{taken.getsockname()[1]}")
     assert [str(each) for each in config.listeners] == [container.listener]
+
+
+def test_working_keys_apply_and_their_command_is_not_run(container):
+    container.add_data()
+    key, trace = container.root / "key", container.root / "trace"
+    key.write_text("ab" * 32)
+    for source in (f"location={key}", f"command=touch {trace}"):
+        config = container.start(f"log.encryption.key.{source}", "log.encryption.enable=true")
+        assert config.value("log.encryption.enable") and "NOT applied" not in container.log
+    assert not trace.exists()
 
 
 def test_kafkas_data_does_not_excuse_an_impossible_setting(container):
