@@ -12,6 +12,7 @@ import click
 from kavka.cli.options import grouped_options
 from kavka.config import images, load, variables, volumes
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING, SECURITY_PROTOCOLS
+from kavka.config.option import ConfigError
 from kavka.runtime.addresses import split_port
 
 if TYPE_CHECKING:
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Selection
 
 _REGISTRY_PORT: Final = 8081
+_PORT_CONFLICT: Final = "--port cannot be used with the listeners setting"
 _ABBREVIABLE: Final = ("config", "set", "security", "also-at")
 """Options that may be abbreviated. An ambiguous abbreviation selects the first match."""
 
@@ -219,19 +221,25 @@ def _load(
 
     read = partial(load.read_for_start, options.path, os.environ, kafka_env=options.kafka_env)
     if not ephemeral:  # such a broker gets its listeners later
-        read = partial(read, check=_rehearse)
+        read = partial(read, check=partial(_rehearse, options))
     loaded, file = read(assignments)
-    if options.port is not None and loaded.config.get_optional_str("listeners"):
-        raise click.UsageError("--port cannot be used with the listeners setting")
+    if _is_port_overridden(options, loaded.config):
+        raise click.UsageError(_PORT_CONFLICT)
     if options.schema_registry and not loaded.config.get_str(SCHEMA_REGISTRY_SETTING):
         address = _default_registry_address(loaded.config, ephemeral)
         return read([*assignments, f"{SCHEMA_REGISTRY_SETTING}={address}"])
     return loaded, file
 
 
-def _rehearse(config: "BrokerConfig") -> None:
+def _is_port_overridden(options: _SettingOptions, config: "BrokerConfig") -> bool:
+    return options.port is not None and bool(config.get_optional_str("listeners"))
+
+
+def _rehearse(options: _SettingOptions, config: "BrokerConfig") -> None:
     from kavka.cli.machine.rehearsal import rehearse  # only some containers need it
 
+    if _is_port_overridden(options, config):
+        raise ConfigError("listeners", _PORT_CONFLICT)
     rehearse(config)
 
 

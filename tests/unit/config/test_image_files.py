@@ -1,12 +1,15 @@
 """The settings files, secrets and volumes that were meant for Kafka's images."""
 
+import gc
 import os
 import socket
 from pathlib import Path
 
 import pytest
 
+from kavka.cli.commands import serve
 from kavka.cli.machine.rehearsal import rehearse
+from kavka.cli.main import execute
 from kavka.config import file_adoption, images, jaas, load, volumes
 from kavka.config.option import ConfigError
 from kavka.storage.directories import meta
@@ -43,16 +46,18 @@ class Container:
         for name in files:
             (directory / name).touch()
 
+    def environment(self):
+        return {
+            **image_environment(),
+            "KAVKA_DEFAULT_LOG_DIRS": str(self.own),
+            "KAVKA_DEFAULT_LISTENERS": self.listener,
+        }
+
     def start(self, *lines, file=None, **variables):
         """Load the settings as ``kavka serve`` does. Return them, and keep the messages."""
         if lines:
             (file or self.base).write_text("\n".join(lines))
-        environment = {
-            **image_environment(),
-            "KAVKA_DEFAULT_LOG_DIRS": str(self.own),
-            "KAVKA_DEFAULT_LISTENERS": self.listener,
-            **variables,
-        }
+        environment = {**self.environment(), **variables}
         loaded, used = load.read_for_start(None, environment, (), kafka_env=False, check=rehearse)
         self.log = "\n".join((*used.notes, *loaded.warnings))
         self.adopted = used.adopted
@@ -197,6 +202,22 @@ def test_working_keys_apply_and_their_command_is_not_run(container):
         config = container.start(f"log.encryption.key.{source}", "log.encryption.enable=true")
         assert config.value("log.encryption.enable") and "NOT applied" not in container.log
     assert not trace.exists()
+
+
+def test_the_port_option_does_not_stop_a_container_with_data(container, monkeypatch):
+    started = []
+    monkeypatch.setattr(serve, "_serve_machine", lambda config, *_: started.append(config) or 0)
+    monkeypatch.setattr(gc, "disable", lambda: None)
+    for name, value in container.environment().items():
+        monkeypatch.setenv(name, value)
+    container.base.write_text(f"{FOREVER}\nlisteners={container.listener}")
+    port = free_port()
+    line = ["serve", "--port", str(port)]
+    assert execute(line) != 0
+    container.add_data()
+    assert execute(line) == 0
+    (config,) = started
+    assert ([each.port for each in config.listeners], config.retention_ms) == ([port], -1)
 
 
 def test_kafkas_data_does_not_excuse_an_impossible_setting(container):
