@@ -220,6 +220,18 @@ def test_the_port_option_does_not_stop_a_container_with_data(container, monkeypa
     assert ([each.port for each in config.listeners], config.retention_ms) == ([port], -1)
 
 
+def test_an_error_that_names_no_setting_of_the_file_spares_the_others(container):
+    container.add_data()
+    sasl = container.listener.replace("PLAINTEXT", "SASL_PLAINTEXT")
+    mechanisms = "sasl.enabled.mechanisms=PLAIN,OAUTHBEARER"  # the error names the missing JWKS
+    advertised = "advertised.listeners=SASL_PLAINTEXT://kafka:1"
+    lines = (FOREVER, mechanisms, AUTHORIZER, advertised, mechanisms)
+    config = container.start(*lines, KAFKA_LISTENERS=sasl)
+    assert config.retention_ms == -1 and config.value("authorizer.class.name")
+    assert config.advertised_listeners[0].host == "kafka"
+    assert "\n  sasl.enabled.mechanisms" in container.log
+
+
 def test_kafkas_data_does_not_excuse_an_impossible_setting(container):
     container.add_data(files=())
     with pytest.raises(ConfigError, match=r"com\.example\.Ldap"):
