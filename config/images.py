@@ -159,7 +159,7 @@ def disabled(environment: Mapping[str, str]) -> ImageEnvironment:
         for variable, _ in _kafka_variables(environment)
         if variable in {*_RENAMED, *_SECRET_PATHS, *_SECRET_CONTENTS, *_CREDENTIAL_VARIABLES}
         or variable.startswith(_BITNAMI_PREFIX)
-        or _is_broker_setting(Setting(_setting_name(variable), "", ""))
+        or is_broker_setting(Setting(_setting_name(variable), "", ""))
     ]
     warning = (
         f"Ignoring the environment variables {', '.join(seen)}. To apply them as Kafka's container "
@@ -204,7 +204,7 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
             ignored.append(variable)
         elif value or _setting_name(variable) not in _EMPTY_MEANS_UNSET:
             settings.append(_setting(variable, value))
-    keys = {setting.key for setting in settings if _is_broker_setting(setting)}
+    keys = {setting.key for setting in settings if is_broker_setting(setting)}
     warning = f"Ignoring variables for the JVM or Kafka's image: {', '.join(ignored)}"
     if not keys and registry_image.is_replaced(environment):
         defaults, warnings = registry_image.read(environment)
@@ -274,7 +274,8 @@ def _setting_name(variable: str) -> str:
     return _RENAMED.get(variable) or variables.setting_name(variable.removeprefix(prefix))
 
 
-def _is_broker_setting(setting: Setting) -> bool:
+def is_broker_setting(setting: Setting) -> bool:
+    """Return whether Kavka or Kafka has a setting of this name."""
     return option_of(setting.key) is not None or kafka_table.find(setting.key) is not None
 
 

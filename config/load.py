@@ -137,9 +137,11 @@ def _read_as_image(
     warnings += image_files.unread_settings(environment, path)
     warnings += image_files.unsupported(environment)
     loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))
+    # An unknown name can be a password that has slipped to a line of its own.
+    names = {each.key for each in from_file if images.is_broker_setting(each)}
     return loaded, ContainerFile(
         notes=() if path is None else notices.file_in_use(path, from_file, sources.stronger),
-        adopted=None if found is None else tuple(sorted({each.key for each in from_file})),
+        adopted=None if found is None else tuple(sorted(names)),
     )
 
 

@@ -232,6 +232,11 @@ def test_an_error_that_names_no_setting_of_the_file_spares_the_others(container)
     assert "\n  sasl.enabled.mechanisms" in container.log
 
 
+def test_a_stray_secret_is_not_recorded(container):
+    container.start(FOREVER, "process.roles=broker,controller", "ssl.key.password=", "hunter2")
+    assert container.adopted == ("log.retention.hours", "process.roles", "ssl.key.password")
+
+
 def test_kafkas_data_does_not_excuse_an_impossible_setting(container):
     container.add_data(files=())
     with pytest.raises(ConfigError, match=r"com\.example\.Ldap"):
