@@ -149,8 +149,10 @@ def test_a_start_without_the_file_does_not_hide_its_data(container):
     container.add_data(other)
     container.start(f"log.dirs={other}")
     file_adoption.record([str(other)], container.adopted)
-    container.add_data()
+    assert "does NOT serve" not in container.log
+    container.add_data()  # as after a downgrade
     assert container.start().log_dirs == [str(other)]
+    assert f"does NOT serve the records in {container.own}" in container.log
 
 
 IMPOSSIBLE = [
