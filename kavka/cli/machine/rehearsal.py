@@ -20,9 +20,10 @@ from kavka.runtime.addresses import format_address
 from kavka.runtime.clock import SystemClock
 from kavka.security.credentials import client_security, jaas_entry
 from kavka.security.tls.live_context import ClientContext, ZooKeeperContext
-from kavka.storage.directories import key_manager
+from kavka.storage.directories import key_manager, meta
 from kavka.storage.encryption import source as keys
 from kavka.storage.encryption.keys import COMMAND
+from kavka.storage.fs import FileSystem
 
 
 def rehearse(config: BrokerConfig) -> None:
@@ -68,12 +69,21 @@ def _read_local_jwks(settings: sasl.TokenSettings) -> None:
 def _check_encryption_keys(config: BrokerConfig) -> None:
     source = keys.source_of(config)
     if source is None:
-        if config.get_bool(key_manager.ENABLE):
+        if config.get_bool(key_manager.ENABLE) and not any(map(_has_had_a_key, config.log_dirs)):
             raise key_manager.needs_a_key()
     elif keys.is_repeatable(source):
         keys.load(source)
     elif source.name == COMMAND and not _has_program(source.value):
         raise ConfigError(COMMAND, f"{COMMAND} cannot be run: its program is not installed")
+
+
+def _has_had_a_key(directory: str) -> bool:
+    """Return whether a broker has loaded a key there, which a dynamic config may supply again."""
+    try:
+        found = meta.read_meta(FileSystem(), directory)
+    except (OSError, meta.LogDirectoryError):  # the broker reports it
+        return False
+    return found is not None and bool(found.key_ids)
 
 
 def _has_program(command: str) -> bool:

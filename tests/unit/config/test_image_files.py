@@ -206,6 +206,12 @@ def test_working_keys_apply_and_their_command_is_not_run(container):
     assert not trace.exists()
 
 
+def test_encryption_applies_if_a_dynamic_config_has_supplied_the_key(container):
+    container.add_data()
+    (container.own / meta.META_PROPERTIES).write_text("version=2\nbroker.id=1\nencryption.keys=ab")
+    assert container.start("log.encryption.enable=true").value("log.encryption.enable")
+
+
 def test_the_port_option_does_not_stop_a_container_with_data(container, monkeypatch):
     started = []
     monkeypatch.setattr(serve, "_serve_machine", lambda config, *_: started.append(config) or 0)
