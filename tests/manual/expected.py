@@ -295,6 +295,9 @@ EXPECTED = {
     "docs/containers.md": Expected(
         not_run={
             "podman build --format docker -t kavka .": CONTAINERS,
+            "podman run -d --name kavka -p 9092:9092 -v kavka-data:/var/lib/kavka": (
+                "tests/containers/test_manual.py runs it"
+            ),
             "podman run -d --name kavka --network apps": CONTAINERS,
             "kubectl apply -f examples/kubernetes/zookeeper.yaml": CONTAINERS,
         }
