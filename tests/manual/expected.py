@@ -215,6 +215,13 @@ EXPECTED = {
     ),
     "docs/copy.md": Expected(
         SERVICE,
+        shows={
+            "kavka copy --from ./backup --to 127.0.0.1:9092 --topic orders --as orders-restored"
+            " --until 2040-01-31T09:00": "Groups: billing"
+        },
+    ),
+    "docs/copy.md#a-nightly-job": Expected(
+        SERVICE,
         not_run={
             "rclone copy ./backup remote:backup --exclude '/manifest*' &&": (
                 "tests/copying/test_upload.py runs it"
@@ -347,10 +354,6 @@ EXPECTED = {
     "docs/operations.md": Expected(
         SERVICE,
         by_hand={"kavka check /var/lib/kavka": "systemctl stop kavka"},
-        shows={
-            "kavka copy --from ./backup --to 127.0.0.1:9092 --topic orders --as orders-restored"
-            " --until 2040-01-31T09:00": "Groups: billing"
-        },
         not_run={"kavka capacity show": "the page shows its output for a full volume"},
     ),
     "docs/migration.md": Expected(

@@ -33,7 +33,7 @@ def _restore(site: Site, options: str = "") -> None:
     site.lengthy(f"copy --from {site.directory}/backup {target} --exact {options}")
 
 
-@step("operations.md#backup-and-restore")
+@step("copy.md#restore")
 def restore_topics(site, load):
     """Run the nightly job, delete all topics, and restore them."""
     _back_up(site)
@@ -59,7 +59,7 @@ def _save_zookeeper_data(site: Cluster) -> Path:
     return saved
 
 
-@step("operations.md#backup-and-restore", by_hand)
+@step("copy.md#restore", by_hand)
 def restore_cluster(site, load):
     """Restore a backup into a new, empty cluster."""
     _back_up(site)
@@ -80,7 +80,7 @@ def restore_cluster(site, load):
     shutil.rmtree(site.directory / "backup")  # it belongs to the old cluster
 
 
-@step("operations.md#file-backups", by_hand)
+@step("copy.md#file-backups", by_hand)
 def restore_files(site, load):
     site.stop(*site.machines)
     if site.zookeeper.process:
