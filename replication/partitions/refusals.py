@@ -12,6 +12,10 @@ get a retriable error until it goes back. Each of them becomes the last refused 
 log judges the first batch that is no later, because producers resend their oldest batch first. A
 producer that has abandoned the refused batch therefore needs only one more retry.
 
+The rule covers every cause of a refusal except a gap in the sequence. That includes an unknown
+topic, a batch that fails after its append, and injected faults. A batch that continues the
+producer's stored sequence always passes.
+
 This state belongs to the connection, because the topic or the replica may not exist yet.
 
 A new leader cannot know what its predecessor has refused, and Java and librdkafka can get there
