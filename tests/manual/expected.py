@@ -196,6 +196,7 @@ EXPECTED = {
             "echo 'first order' | kavka produce orders --context alice.properties": (
                 f"sed -i 's/[*][*]*/{PASSWORD}/; /^username/s/admin/alice/' alice.properties"
             ),
+            "import os": f"echo export ALICE_PASSWORD={PASSWORD} >> .exported",
         },
         exit_codes={"echo 'a refund' | kavka produce payments --context alice.properties": 1},
     ),
