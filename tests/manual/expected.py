@@ -375,7 +375,13 @@ EXPECTED = {
         },
     ),
     "docs/share-groups.md": Expected(RUNNING),
-    "docs/sizing.md": Expected(RUNNING),
+    "docs/sizing.md": Expected(
+        RUNNING,
+        exit_codes={
+            "kavka configs alter --entity-type brokers --entity-default"
+            " --add-config instance.flavour=100": 1
+        },
+    ),
     "docs/contributing.md": Expected(
         not_run={
             "bash tests/run": SUITE,
