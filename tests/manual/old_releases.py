@@ -21,6 +21,8 @@ EXEMPT = {
     "docs/reference/test-suite.md": "Directories",
     # Today's release interprets a seed according to the release that drew it.
     "docs/reference/chaos.md": "Seeds of earlier releases",
+    # These are the versions of clients, some of which resemble Kavka's.
+    "docs/compatibility.md": "Tested clients",
 }
 
 _LINK_TO_UPGRADES = r"\[[^\]]*\]\([./\w]*(?:upgrade|older-releases)\.md[^)]*\)"
