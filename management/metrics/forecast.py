@@ -1,8 +1,18 @@
 """The forecast of when a disk is full, without I/O.
 
-Retention deletes whole segments, which by default roll once a week. A disk in steady state
-therefore fills for days and is then freed at once, and a straight line through its last day says
-nothing. While the usage repeats such a cycle, the forecast follows the cycle's peaks instead.
+The usage of a disk in steady state rises and falls. Traffic follows the days of the week, and
+retention deletes whole segments, which can span a week if a topic has a long retention or its own
+segment settings. A straight line through the last day then says nothing. So the forecast examines
+the last 16 days, and chooses what to extrapolate:
+
+* If the usage is a *cycle*, the forecast follows its peaks. There is no estimate unless the peaks
+  and the troughs both rise. Usage is a cycle if it has stayed below the limit, and space was freed
+  in both halves of the history.
+* If the last day of a cycle filled 30 % more space than a usual day, or went well above the earlier
+  peaks, the forecast follows that day.
+* For any other usage, it follows the last day or, if that shows no growth, all 16 days.
+
+The more the traffic varies from day to day, the larger a rise must be to count.
 """
 
 from collections.abc import Iterable, Sequence
