@@ -2,6 +2,16 @@
 
 Each directory has its own threads, so a disk that hangs does not hold up work on the others.
 
+Flushes use four pools, so that a burst of segment rolls in one does not delay the flushes of
+another. Within a pool, flushes wait in order, and threads start on demand. The pools are for:
+
+* the internal topics (16 threads);
+* topics whose writes wait for their flush: ``flush.messages=1``, and dead-letter topics (16);
+* the same topics, in a partition's first flush after a roll (16);
+* all other topics (4).
+
+A low limit on file descriptors lowers the 16.
+
 A long job alone proves little, because it may be syncing or deleting gigabytes. It only starts a
 *probe*, which writes and syncs a few bytes. The disk is *stalled* while the probe is overdue.
 """
