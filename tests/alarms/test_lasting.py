@@ -106,7 +106,7 @@ def test_only_a_failed_move_is_reported(tmp_path) -> None:
         move(broker, other)
         wait_for("the move", lambda: "move completed" in broker.log())
         assert "move failed" not in doctor(broker, 0)
-        (home / "orders-0").touch()
+        (home / "orders-0").symlink_to("missing")  # a plain file would get the request refused
         move(broker, home)
         wait_for("the failure", lambda: "move failed" in broker.log())
         assert "Log directory move failed" in kavka(broker, "doctor").stdout
