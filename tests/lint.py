@@ -16,7 +16,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 TREE = ROOT / ".lint"
-MAPPED = ("config", "protocol", "storage", "replication", "broker", "management")
+MAPPED = ("config", "protocol", "storage", "replication", "broker")
 DEFINED_NAME = re.compile(r"^(?:class |def |async def |(?=\w+(?:: | = )))(\w+)", re.MULTILINE)
 
 

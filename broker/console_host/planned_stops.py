@@ -1,6 +1,6 @@
 """The record of a broker's last planned stop, by which the consoles tell a restart from a crash.
 
-``management/alarms/grace.py`` reads it. A broker without a record is reported at once.
+``kavka/management/alarms/grace.py`` reads it. A broker without a record is reported at once.
 """
 
 import asyncio

@@ -91,7 +91,7 @@ class Site:
         """Let commands and instances run a copy of the package, and return its directory."""
         package = self.directory / "lib" / "kavka"
         shutil.copytree(ROOT / "kavka", package)
-        for name in ("broker", "config", "management", "protocol", "replication", "storage"):
+        for name in ("broker", "config", "protocol", "replication", "storage"):
             shutil.copytree(ROOT / name, package / name)
         self.environment["PYTHONPATH"] = str(package.parent)
         return package

@@ -19,7 +19,7 @@ RELEASED = {
     "docs/testing.md": "over HTTP",
 }
 
-_SHIPPED = "broker config examples kavka management protocol replication storage"
+_SHIPPED = "broker config examples kavka protocol replication storage"
 _SUFFIXES = {".py", ".html", ".js", ".yaml"}
 _LINK = re.compile(r"docs/[\w/-]+\.md(?:#[\w-]+)?")
 

@@ -11,7 +11,7 @@ from kavka.cli.main import execute
 from kavka.runtime.atomic_file import PRIVATE, atomic_file, write_file
 
 ROOT = Path(__file__).resolve().parents[3]
-PACKAGES = ("broker", "config", "kavka", "management", "protocol", "replication", "storage")
+PACKAGES = ("broker", "config", "kavka", "protocol", "replication", "storage")
 
 
 @pytest.fixture

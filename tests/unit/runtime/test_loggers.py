@@ -77,7 +77,14 @@ def test_the_lines_of_libraries_are_limited_too(monkeypatch: pytest.MonkeyPatch)
 def test_every_logger_of_the_broker_is_rate_limited():
     # The audit log has a bound of its own.
     plain = re.compile(r'logging\.getLogger\((__name__|"kavka\.(?!audit))')
-    folders = ("broker", "replication", "storage", "management", "kavka/client", "kavka/security")
+    folders = (
+        "broker",
+        "replication",
+        "storage",
+        "kavka/management",
+        "kavka/client",
+        "kavka/security",
+    )
     files = (file for folder in folders for file in (ROOT / folder).rglob("*.py"))
     assert [str(file) for file in files if plain.search(file.read_text())] == []
 

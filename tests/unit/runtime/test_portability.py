@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[3]
-PACKAGES = ("broker", "config", "kavka", "management", "protocol", "replication", "storage")
+PACKAGES = ("broker", "config", "kavka", "protocol", "replication", "storage")
 PLATFORM = "kavka/runtime/platform/"
 
 # Lists of what is allowed, so that a new name needs a decision. Check the "Availability" note in
@@ -36,16 +36,16 @@ EXCEPTIONS = {
     # These run only for a broker with data on disk, which needs Linux or macOS.
     "storage/fs.py": {"os.pread", "os.pwrite"},
     "broker/console_host/child.py": {"socket.recv_fds"},
-    "management/startup.py": {"socket.send_fds"},
-    "management/api/instances.py": {"os.geteuid"},
-    "management/instances/home.py": {"os.getuid"},
-    "management/instances/process_supervisor.py": {"signal.SIGKILL"},
-    "management/tasks/export.py": {"os.fchmod"},
+    "kavka/management/startup.py": {"socket.send_fds"},
+    "kavka/management/api/instances.py": {"os.geteuid"},
+    "kavka/management/instances/home.py": {"os.getuid"},
+    "kavka/management/instances/process_supervisor.py": {"signal.SIGKILL"},
+    "kavka/management/tasks/export.py": {"os.fchmod"},
     "kavka/cli/supervised_broker.py": {"os.set_blocking"},
     "kavka/cli/commands/cluster_recover.py": {"os.geteuid"},
     # These write a unit for systemd.
     "kavka/cli/commands/instance_service.py": {"os.getuid"},
-    "management/instances/systemd.py": {"os.getuid"},
+    "kavka/management/instances/systemd.py": {"os.getuid"},
     # On Windows, a run of a sweep is ended at once, and without its process group.
     "kavka/testing/plugin/sweep_run.py": {"os.kill"},
     "kavka/testing/sweep/supervisor.py": {"os.getpgid", "os.killpg", "signal.SIGKILL"},
@@ -57,7 +57,7 @@ EXCEPTIONS = {
     # These parse Linux's /proc and /sys, and work without them (tests/simulated_os).
     "broker/statistics/machine.py": {"os.major", "os.minor", "os.sysconf"},
     "kavka/runtime/cgroups.py": {"/sys"},
-    "management/http/peer.py": {"/proc", "os.readlink"},
+    "kavka/management/http/peer.py": {"/proc", "os.readlink"},
     "storage/directories/meta.py": {"/proc"},
     "storage/directories/mounts.py": {"/proc", "/sys"},
 }

@@ -12,7 +12,7 @@ from jinja2 import nodes
 from kavka.management.web.languages import ENGLISH, LANGUAGES, catalogue
 
 ROOT = Path(__file__).resolve().parents[4]
-MANAGEMENT = ROOT / "management"
+MANAGEMENT = ROOT / "kavka/management"
 PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 TRANSLATED = [language for language in LANGUAGES if language != ENGLISH]
 
