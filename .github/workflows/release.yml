@@ -119,7 +119,7 @@ jobs:
           gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag \
             --title "Kavka ${GITHUB_REF_NAME#v}" --notes "See the [changelog]($changelog)."
 
-  # These two jobs publish the tested artifacts. docs/contributing.md says how to switch them on.
+  # These two jobs publish the tested artifacts. docs/dev/contributing.md says how to switch them on.
   publish-image:
     if: vars.PUBLISH_IMAGE == 'true'
     needs: release

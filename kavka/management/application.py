@@ -1,8 +1,8 @@
 """The ASGI application: routing, authentication and error handling for the API and the pages.
 
-To add an API resource, write a module in ``kavka/management/api/`` with decorated handlers (see
+To add an API resource, write a module in ``api/`` with decorated handlers (see
 :mod:`kavka.management.http.routes`) and list it in ``api/resources.py``. Its paths are served under
-``/api/v1``. To add a page, do the same in ``kavka/management/web/`` and list it in :data:`PAGES`. Code
+``/api/v1``. To add a page, do the same in ``web/`` and list it in :data:`PAGES`. Code
 that sends requests to the cluster belongs in ``kavka/client/``, which the API, the pages and
 the CLI share.
 
@@ -73,7 +73,7 @@ PAGES: Final = (
     "listeners",
     "openapi",
 )
-"""Modules of ``kavka/management/web/`` that define routes."""
+"""Modules of ``web/`` that define routes."""
 
 _NOT_LOGGED_IN: Final = "NOT_LOGGED_IN"
 

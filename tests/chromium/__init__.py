@@ -1,1 +1,1 @@
-"""Tests and pictures of the console in Chromium. See docs/reference/test-suite.md."""
+"""Tests and pictures of the console in Chromium. See docs/dev/test-suite.md."""

@@ -382,7 +382,7 @@ EXPECTED = {
             " --add-config instance.flavour=100": 1
         },
     ),
-    "docs/contributing.md": Expected(
+    "docs/dev/contributing.md": Expected(
         not_run={
             "bash tests/run": SUITE,
             ".venv/bin/python -m pytest tests/unit/broker/test_server.py": SUITE,
@@ -390,7 +390,7 @@ EXPECTED = {
             ".venv/bin/pip install -e '.[bench]'": BENCHMARK,
         }
     ),
-    "docs/reference/test-suite.md": Expected(
+    "docs/dev/test-suite.md": Expected(
         not_run={
             ".venv/bin/python -m tests.drills --zones kill": LONG,
             ".venv/bin/pip install -e '.[test,chromium]'": LONG,

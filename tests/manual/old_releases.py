@@ -17,8 +17,8 @@ OLDER_RELEASES = "docs/reference/older-releases.md"
 # The headings of the sections that need to mention releases, by page.
 EXEMPT = {
     # The tests and the release procedure check compatibility with earlier releases.
-    "docs/contributing.md": "Release",
-    "docs/reference/test-suite.md": "Directories",
+    "docs/dev/contributing.md": "Release",
+    "docs/dev/test-suite.md": "Directories",
     # Today's release interprets a seed according to the release that drew it.
     "docs/reference/chaos.md": "Seeds of earlier releases",
     # These are the versions of clients, some of which resemble Kavka's.

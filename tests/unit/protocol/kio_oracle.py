@@ -21,7 +21,7 @@ from kio.static.primitive import TZAware, i32Timedelta, i64Timedelta
 
 from kavka.protocol.schema import ZERO_UUID, Field, Message, Struct
 
-_FIRST_OWN_TAG = 100  # see docs/contributing.md
+_FIRST_OWN_TAG = 100  # see docs/dev/contributing.md
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LAST_SECOND = 253_402_300_799  # the end of year 9999, the limit of datetime
 _LONGEST = 10**12  # milliseconds; kio converts to float, which loses precision above this
