@@ -193,7 +193,8 @@ async def _last_timestamps(
                 with suppress(KafkaError):  # it is corrupt
                     records, _ = await asyncio.to_thread(fetched.batches[0].records)
                     timestamps[tp] = records[-1].timestamp if records else None
-        if len(unanswered) == len(positions):  # a broker sends at least one batch if it has any
+        if len(unanswered) == len(positions):  # a new leader's high watermark can lag
+            timestamps |= dict.fromkeys(unanswered, error_for_code(ErrorCode.OFFSET_NOT_AVAILABLE))
             break
         positions = unanswered
     return timestamps

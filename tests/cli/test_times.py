@@ -2,11 +2,16 @@
 
 import json
 import time
+from collections import deque
 from pathlib import Path
 
 import pytest
 
+from kavka.cli.connection import ConnectionOptions
+from kavka.client import purge
+from kavka.client.consumer.batches import Fetched
 from kavka.management.web.messages import parse_time
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
 from kavka.testing import Kavka
 from tests.support.broker_process import BrokerProcess, running_broker
@@ -236,3 +241,21 @@ def test_records_that_cannot_be_fetched_do_not_count_as_old() -> None:
         done = run(*f"records delete t --before-time 5min --execute -b {address}".split())
         assert done.returncode == 1
         assert len(fixture.records("t")) == 2
+
+
+def test_records_that_a_new_leader_does_not_serve_yet_do_not_count_as_old(
+    broker: BrokerProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def nothing(cluster, positions, **_):
+        return {tp: Fetched(b"", deque(), {}, at, at, at) for tp, at in positions.items()}
+
+    now = int(time.time() * 1000)
+    with WireClient(broker.port) as client:
+        client.create_topics("lagging")
+        for timestamp in now - 2 * HOUR_MS, NO_TIMESTAMP:
+            client.produce("lagging", build_batch([Record(0, timestamp, None, b"")], base_offset=0))
+    monkeypatch.setattr(purge, "fetch", nothing)
+    results = ConnectionOptions(broker.bootstrap, None, {}).run(
+        lambda cluster: purge.purge_topic(cluster, "lagging", before_time=now - HOUR_MS)
+    )
+    assert results[0].code is ErrorCode.OFFSET_NOT_AVAILABLE
