@@ -7,6 +7,7 @@ from pathlib import Path
 
 COMMITS = {"0.6.0": "641f75d3", "0.7.0": "021d9703", "0.8.0": "7ed049ef", "0.9.0": "8147caca"}
 
+# The folders beside kavka/, up to 0.12.0. Later, management/ is inside it.
 _PACKAGES = ("broker", "config", "management", "protocol", "replication", "storage")
 
 
