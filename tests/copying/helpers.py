@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
@@ -74,6 +75,7 @@ def producer(broker: HasAddress, **settings: Any) -> Producer:
 def send(client: Producer, topic: str, numbers: Iterable[int], **fields: Any) -> None:
     """Produce compressible records with ten different keys."""
     client.list_topics(topic, 60)
+    time.sleep(0.002)  # with segment.ms=1, only a timestamp at least 2 ms later starts a segment
     errors = []
     for n in numbers:
         record = {"key": str(n % 10), "value": f"{n:0100}", "headers": {"n": str(n)}, **fields}
