@@ -165,9 +165,8 @@ def broker_of(partition: Partition):
         partition.require_online()
         return partition
 
-    def follower_fetched(_: Partition, *progress: int) -> bool:
+    def follower_fetched(_: Partition, *progress: int) -> None:
         partition.follower_fetched(*progress)
-        return False  # no follower is about to join the ISR
 
     replicas = SimpleNamespace(
         partition=find,
