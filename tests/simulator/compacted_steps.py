@@ -5,7 +5,7 @@ from kavka.protocol.records.batch import Record, build_batch, read_header
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.compacted import ALL_BROKERS, TOPIC, config_change
 from tests.simulator.damage import overwrite, segment_files
-from tests.simulator.steps import kill, pass_time, start, state
+from tests.simulator.steps import kill, pass_time, start, state, step_until
 from tests.support.logs import records
 
 HOME = "/data/t-0"
@@ -46,6 +46,17 @@ def append(cluster, *pairs, **how):
     batch = bytearray(build_batch(records, base_offset=0, **how))
     node.process.loop.call_soon(node.process.broker.replicas.append_internal, *TP, batch)
     pass_time(cluster, 0.05)
+
+
+def await_copies(cluster):
+    """Wait until the ISR has all records, as ``append`` may return before a slow fetch."""
+    cluster.wait(lambda: len({cluster.log(each).log_end_offset for each in cluster.isr()}) == 1)
+
+
+def leave_behind(cluster, number):
+    """Kill a broker once it has all records so far."""
+    await_copies(cluster)
+    kill(cluster, number)
 
 
 def churn(cluster, rounds=12):
@@ -133,8 +144,11 @@ def copy_slowly(cluster):
     kill(cluster, 3)
     node.replace_disk()
     node.start()
-    cluster.wait(lambda: node.is_ready and b"<neighbour>" in stored(cluster, 3))
+    # A follower fetches as soon as it has its role, which can be before it is ready.
+    step_until(cluster, lambda: node.log(TP) and node.log(TP).log_end_offset)
     cluster.network.cut(1, 3)
+    cluster.wait(lambda: node.is_ready)
+    assert b"<neighbour>" in stored(cluster, 3)
     assert not has_live_keys(cluster, 3)
 
 

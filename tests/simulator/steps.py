@@ -1,7 +1,11 @@
 """Settings, steps and checks for tests that control a simulated cluster directly."""
 
+from collections.abc import Callable
+
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages import k01_fetch as k01
 from kavka.replication import znodes
+from kavka.replication.store.base import Delete
 from kavka.replication.znodes import StateNode
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.store import SimStore
@@ -83,8 +87,43 @@ def epoch_of(cluster: Cluster, broker: int) -> int | None:
     return None if stat is None else stat.czxid
 
 
+def start_number(cluster: Cluster, broker: int) -> int:
+    return cluster.zookeeper.tree.exists(znodes.start_path(broker)).version
+
+
+def move_controller(cluster: Cluster, number: int) -> None:
+    """Depose controllers until this broker is elected."""
+    while cluster.controller() != number:
+        if cluster.zookeeper.tree.exists(znodes.CONTROLLER):
+            cluster.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+            cluster.zookeeper.fire_watches()
+        pass_time(cluster, 1)
+
+
+def fetch_as_broker_2(cluster: Cluster, rack_id: str, offset: int = RECORDS) -> k01.FetchResponse:
+    """Send broker 1 a fetch of broker 2, in the stored leader epoch."""
+    epoch = state(cluster).leader_epoch
+    partition = k01.FetchPartition(current_leader_epoch=epoch, fetch_offset=offset)
+    topics = [k01.FetchTopic(topic=TP.topic, partitions=[partition])]
+    request = k01.FetchRequest(replica_id=2, topics=topics, rack_id=rack_id)
+    return cluster.call(1, request, k01.FetchResponse, 11)
+
+
+def is_served(response: k01.FetchResponse) -> bool:
+    return not response.error_code and not response.responses[0].partitions[0].error_code
+
+
 def pass_time(cluster: Cluster, seconds: float) -> None:
     cluster.world.run(cluster.world.now + seconds)
+
+
+def step_until(cluster: Cluster, condition: Callable[[], object]) -> None:
+    """Stop so soon after a change that no broker has heard of it."""
+    for _ in range(50_000):
+        if condition():
+            return
+        pass_time(cluster, 0.0001)
+    raise AssertionError("timed out waiting for the condition")
 
 
 def kill(cluster: Cluster, *numbers: int) -> None:

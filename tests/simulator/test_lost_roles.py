@@ -10,7 +10,7 @@ from kavka.replication.store.base import SetData
 from tests.simulator.agreement import differences
 from tests.simulator.interruptions.operator import Operator
 from tests.simulator.interruptions.site import DISKS, TOPIC, Site
-from tests.simulator.steps import epoch_of, pass_time
+from tests.simulator.steps import epoch_of, pass_time, step_until
 
 pytestmark = pytest.mark.simulator
 
@@ -40,19 +40,11 @@ def settle(site):
     site.wait(lambda: not any(differences(site)), 60)
 
 
-def step_until(site, condition):
-    """Stop so soon after a change that no broker has heard of it."""
-    for _ in range(50_000):
-        if condition():
-            return
-        pass_time(site, 0.0001)
-    pytest.fail("timed out waiting for the condition")
-
-
 def remove_leader_as_the_controller_dies(site, operator):
-    site.spawn(operator.move("BD"))
+    moving = site.outside.start(operator.move("BD"))
     step_until(site, lambda: site.assignment() == ["BD"])
     site.kill(site.node("C"))
+    site.outside.call_soon(moving.cancel)  # a retry could move a later topic of the same name
 
 
 def test_the_next_controller_deletes_a_removed_replica():

@@ -10,7 +10,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.replication import znodes
 from kavka.replication.stale_disks.rollback import _report_rollback
 from tests.simulator.cluster import Cluster
-from tests.simulator.steps import kill, pass_time, state
+from tests.simulator.steps import kill, move_controller, pass_time, state
 from tests.simulator.store import SimStore
 from tests.support.scale import others_long
 
@@ -48,10 +48,7 @@ def test_a_stopping_leader_prefers_another_machine(machines, successor) -> None:
 
 def test_a_killed_leader_is_replaced_from_another_machine() -> None:
     cluster = Cluster(machines="aab")
-    assert cluster.controller() is not None
-    while cluster.controller() == 1:  # a new controller would not know where broker 1 was
-        cluster.run(SimStore(cluster.zookeeper, 0, cluster.outside).delete(znodes.CONTROLLER))
-        pass_time(cluster, 1)
+    move_controller(cluster, 2)  # a new controller would not know where broker 1 was
     kill(cluster, 1)
     assert state(cluster).leader == 3
 

@@ -9,7 +9,7 @@ from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.compacted_steps import TRANSACTION, append
+from tests.simulator.compacted_steps import TRANSACTION, append, await_copies
 from tests.simulator.steps import kill, pass_time, start, state
 from tests.support.logs import read_values
 from tests.support.scale import others_long
@@ -262,6 +262,7 @@ def rebuilding_lost_marker():
     append(cluster, (b"key", b"value"), base_sequence=0, **TRANSACTION)
     while (offset := cluster.log(1).log_end_offset) < 93:
         if offset % 30 == 0:
+            await_copies(cluster)  # so that all replicas roll at this offset
             roll_all(cluster)
         if offset == 40:
             append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)

@@ -29,6 +29,7 @@ from tests.simulator.compacted_steps import (
     delete_key,
     fill,
     has_live_keys,
+    leave_behind,
     miss_tombstone,
     scrub,
     spoil,
@@ -88,7 +89,7 @@ def with_outdated_leader(min_isr="1", **settings):
     cluster = compacted(unclean_leader_election_enable="true", **settings)
     append(cluster, (b"paid", ACKNOWLEDGED))
     append(cluster, (b"filler", SUPERSEDED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     churn(cluster)
     assert SUPERSEDED not in stored(cluster, 1) + stored(cluster, 2)
     configure(cluster, {"min.insync.replicas": min_isr})
@@ -172,7 +173,7 @@ def test_a_pass_that_a_crash_has_interrupted_counts_too(monkeypatch):
     cluster = compacted(unclean_leader_election_enable="true", fills=False)
     append(cluster, (b"filler", SUPERSEDED))
     fill(cluster)
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     put_in_place = CleaningPass._put_in_place
 
     def stop_after_first_swap(cleaning, *arguments):
@@ -254,7 +255,7 @@ def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies, monke
     cluster = compacted(unclean_leader_election_enable="true")
     append(cluster, (b"filler", SUPERSEDED))
     append(cluster, (b"last", b"old"))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     churn(cluster)
     kill(cluster, 2)
     append(cluster, (b"last", b"new"))
@@ -291,7 +292,7 @@ def test_a_throttled_leader_slows_the_copy_beyond_its_high_watermark():
     for number in range(8):
         append(cluster, (b"large %d" % number, bytes(200_000)))
     append(cluster, (b"filler", SUPERSEDED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     for _ in range(14):
         append(cluster, (b"filler", bytes(200_000)))
     cluster.wait(lambda: SUPERSEDED not in stored(cluster, 1))
@@ -308,7 +309,7 @@ def test_an_outdated_high_watermark_may_lie_inside_a_batch():
     inside = cluster.log(3).log_end_offset + 1
     append(cluster, (b"first", b"value"), (b"second", b"value"))
     append(cluster, (b"filler", SUPERSEDED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     churn(cluster)
     configure(cluster, {"min.insync.replicas": "2"})
     elect_third(cluster)
@@ -340,7 +341,7 @@ def test_the_copy_has_the_leaders_bounds_even_beyond_its_high_watermark():
     cluster = compacted(unclean_leader_election_enable="true")
     delete_key(cluster)
     append(cluster, (b"filler", SUPERSEDED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     churn(cluster)
     configure(cluster, {"min.insync.replicas": "2", "log.cleaner.enable": "false"})
     elect_third(cluster)
@@ -363,7 +364,7 @@ def test_the_source_is_the_leader_because_another_follower_may_not_have_copied(m
 def test_lost_records_count_even_if_the_leader_has_only_a_gap_there():
     cluster = compacted(retention_ms=10**8, unclean_leader_election_enable="true")
     append(cluster, (b"key", SUPERSEDED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     append(cluster, (b"key", b"lost"))
     churn(cluster, 6)
     pass_time(cluster, 6)  # the high watermarks are checkpointed
@@ -419,7 +420,7 @@ def test_lost_records_that_no_cleaner_has_read_need_no_copy(policy, caplog):
     cluster = compacted(unclean_leader_election_enable="true", log_cleanup_policy=policy)
     churn(cluster, 4)
     append(cluster, (b"filler", b"starts a segment"))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     append(cluster, (b"filler", b"lost"))
     if policy == "delete":  # even rolled segments are not read
         churn(cluster, 4)
@@ -495,7 +496,7 @@ def test_a_truncated_commit_marker_matters_only_if_compaction_relied_on_it(
     if is_compacted:
         follower.process.loop.call_soon(cluster.log(2).roll)
     append(cluster, (b"paid", ACKNOWLEDGED))
-    kill(cluster, 3)
+    leave_behind(cluster, 3)
     append(cluster, (b"\0\0\0\1", bytes(6)), control=True, **TRANSACTION)
     pass_time(cluster, 3)
     assert (SUPERSEDED not in stored(cluster, 2)) == is_compacted
