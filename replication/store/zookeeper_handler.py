@@ -4,7 +4,7 @@ kazoo does all its socket operations through a handler. This one gives it the be
 ZooKeeper's own client (``ClientCnxn`` and ``StaticHostProvider``) where the two differ:
 
 * Each server gets an equal share of the timeout. kazoo gives all of it to the first server, so one
-  silent host would outlast the session.
+  silent host would outlast the session. A lone server gets no more than one of three would.
 * Servers are tried in a fixed rotation, so the one that has just failed comes last. kazoo shuffles
   them for each round.
 * A name is resolved when its turn comes, and any error only fails that attempt.
@@ -25,7 +25,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from threading import Lock, Thread
-from typing import Any
+from typing import Any, Final
 
 from kazoo.handlers.threading import SequentialThreadingHandler
 
@@ -33,6 +33,13 @@ from kavka.runtime import platform, resolver
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.store")
+
+_ATTEMPTS_MIN: Final = 3
+"""The number of attempts that fit into the timeout, however few servers there are.
+
+A starting ZooKeeper 3.8 accepts connections before it has its database, and then neither serves nor
+closes them. Only a new connection succeeds.
+"""
 
 
 class _Server:
@@ -205,7 +212,7 @@ class ConnectionHandler(SequentialThreadingHandler):
     def _connect(self, server: _Server) -> socket.socket:
         round_timeout = min(self._session_timeout, self._connection_timeout)
         addresses = server.resolve(round_timeout / len(self._servers))
-        timeout = round_timeout / max(len(self._servers), len(addresses))
+        timeout = round_timeout / max(len(self._servers), len(addresses), _ATTEMPTS_MIN)
         while True:
             self._deadline = time.monotonic() + timeout  # covers ZooKeeper's handshake too
             try:

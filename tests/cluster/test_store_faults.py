@@ -57,6 +57,24 @@ def test_a_silent_host_uses_only_its_share_of_the_timeout(
     asyncio.run(scenario())
 
 
+def test_a_lone_server_gets_a_new_connection_if_it_ignores_the_first(zookeeper: ZooKeeper) -> None:
+    """A ZooKeeper does that for some milliseconds of its start."""
+    ignored: list[asyncio.StreamWriter] = []
+
+    class StartingServer(Proxies):
+        async def _serve(self, number: int, reader: Any, writer: Any) -> None:
+            if ignored:
+                await super()._serve(number, reader, writer)
+            else:
+                ignored.append(writer)
+
+    async def scenario(store: ZooKeeperStore) -> None:
+        assert await store.exists("/") and ignored
+
+    with closing(StartingServer({ONLY: zookeeper.port})) as server:
+        in_store(ZooKeeperSettings(f"127.0.0.1:{server.ports[ONLY]}", "", 9.0, 9.0), scenario)
+
+
 def test_new_requests_do_not_keep_a_silent_connection_open(zookeeper: ZooKeeper) -> None:
     async def scenario(store: ZooKeeperStore) -> None:
         events: list[SessionEvent] = []
