@@ -7,6 +7,8 @@ On request, it also tests whether other registered brokers respond.
 """
 
 import asyncio
+from collections.abc import Callable
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -45,6 +47,7 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
     from kavka.broker.share.fetch.partition import SharePartition
+    from kavka.replication.partitions.partition import Partition
     from kavka.storage.log.log import Log
 
 _PLACES_MAX: Final = 20
@@ -82,7 +85,8 @@ async def handle(
         deleted_segments=broker.capacity.deleted_segments,
         broker_id=broker.node_id,
         zookeeper=zookeeper,
-        short_isrs=_short_isrs(broker, request),
+        short_isrs=_reported_isrs(broker, request, _is_short),
+        expanded_isrs=_reported_isrs(broker, request, partial(_is_expanded, broker)),
         missing_heads=_missing_heads(broker, request)[:_REPLICAS_MAX],
         copied_partitions=_copied_partitions(broker, request)[:_REPLICAS_MAX],
         directory_failures=failures,
@@ -285,10 +289,25 @@ def _dead_letter_problem(
     return "cannot write to a topic that you may not describe"
 
 
-def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
-    """Return the leader's own view of its partitions that have replicas outside the ISR.
+def _is_short(partition: "Partition") -> bool:
+    return len(partition.isr.members) < len(partition.replicas)
 
-    Metadata responses repeat the controller's last update, which a cut-off broker never receives.
+
+def _is_expanded(broker: "Broker", partition: "Partition") -> bool:
+    """Return whether a follower has joined the ISR since the controller's last update."""
+    announced = broker.metadata.partition(partition.topic, partition.index)
+    if announced is None or announced.zk_version >= partition.isr.partition_epoch:
+        return False
+    return any(each not in announced.isr for each in partition.isr.members)
+
+
+def _reported_isrs(
+    broker: "Broker", request: "Request", is_selected: "Callable[[Partition], bool]"
+) -> list[ShortIsr]:
+    """Return the leader's own view of some of its partitions.
+
+    Metadata responses repeat the controller's last update. That follows an ISR change only after
+    several seconds, and never reaches a cut-off broker.
     """
     return [
         ShortIsr(
@@ -300,9 +319,7 @@ def _short_isrs(broker: "Broker", request: "Request") -> list[ShortIsr]:
             expected_replicas=broker.replicas.expected_replicas(each),
         )
         for each in broker.replicas
-        if len(each.isr.members) < len(each.replicas)
-        and each.is_leader
-        and _may_see(broker, request, each.topic)
+        if each.is_leader and is_selected(each) and _may_see(broker, request, each.topic)
     ]
 
 

@@ -75,6 +75,21 @@ def test_a_broker_with_a_blocked_replication_port_is_not_believed(
 
 
 @pytest.mark.long
+def test_producers_are_not_called_blocked_once_the_replicas_are_back(
+    zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    """The metadata shows a changed ISR only after several seconds."""
+    with running_cluster(zookeeper, tmp_path, 2, LASTING_SESSIONS) as cluster:
+        cluster.create("t", replica_assignment=[[1, 2]], min_insync_replicas="2")
+        cluster[2].stop()
+        wait_for("the finding", lambda: "Producers blocked" in kavka(cluster[1], "doctor").stdout)
+        cluster[2].start()
+        cluster.wait_for_brokers({1, 2})
+        produce_numbers(cluster, "t", 1)
+        examined = kavka(cluster[1], "doctor")
+        assert examined.returncode == 0, examined.stdout
+
+
 def test_one_zookeeper_server_that_is_down_or_frozen_is_a_warning(tmp_path: Path) -> None:
     with (
         running_ensemble(tmp_path / "zookeeper") as ensemble,

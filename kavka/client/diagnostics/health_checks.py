@@ -106,16 +106,20 @@ class Cluster:
 
 def with_leader_reports(topics: Collection[Topic], reports: Reports) -> Collection[Topic]:
     """Return the topics with the ISRs that the leaders report, since metadata can be stale."""
-    led: defaultdict[str, defaultdict[int, list[tuple[int, ShortIsr]]]]
+    # Each report comes with whether it is known to be later than the metadata of its leader epoch.
+    led: defaultdict[str, defaultdict[int, list[tuple[int, ShortIsr, bool]]]]
     led = defaultdict(lambda: defaultdict(list))
     for node, report in current_reports(reports).items():
         for each in report.short_isrs:
-            led[each.topic][each.partition].append((node, each))
+            led[each.topic][each.partition].append((node, each, False))
+        for each in report.expanded_isrs:
+            led[each.topic][each.partition].append((node, each, True))
 
     def corrected(topic: str, state: Partition) -> Partition:
-        for node, each in led[topic][state.index]:
+        for node, each, is_later in led[topic][state.index]:
             reported = replace(state, leader=node, leader_epoch=each.leader_epoch, isr=each.isr)
-            state = merge(state, reported)
+            is_same_epoch = each.leader_epoch == state.leader_epoch
+            state = reported if is_later and is_same_epoch else merge(state, reported)
         return state
 
     return [

@@ -65,6 +65,24 @@ def test_a_leaders_report_outweighs_stale_metadata(leader: int, epoch: int) -> N
     }
 
 
+@pytest.mark.parametrize(
+    ("isr", "epoch", "problems"),
+    [
+        ([1, 2, 3], 1, set()),
+        ([1, 2], 1, {"under_replicated"}),
+        ([1, 2, 3], 0, {"under_min_isr", "under_replicated", "producers"}),
+    ],
+    ids=["all have joined", "one has joined", "of an earlier leader epoch"],
+)
+def test_followers_count_once_their_leader_has_added_them(isr, epoch, problems) -> None:
+    own = ShortIsr(topic="t", partition=0, leader_epoch=epoch, isr=isr)
+    short = [own] if len(isr) < 3 else []
+    observed = facts({**ALL, 1: report(1, short_isrs=short, expanded_isrs=[own])})
+    [topic] = observed.topics
+    topic.partitions[0] = Partition(0, 1, [1, 2, 3], [1], [], 1)
+    assert not_ok(observed).keys() == problems
+
+
 def test_a_leaders_lower_minimum_counts_while_replicas_are_added() -> None:
     short = ShortIsr(topic="t", partition=0, leader_epoch=0, isr=[1], min_isr=1)
     observed = facts({**ALL, 1: report(1, short_isrs=[short])})
