@@ -206,7 +206,7 @@ class ConnectionOptions(NamedTuple):
         """Connect to the cluster and run ``work``. Raises click.ClickException on failure."""
         import asyncio
 
-        from kavka.client.connection import DEFAULT_TIMEOUT
+        from kavka.client.connection import DEFAULT_TIMEOUT, NoBrokersAvailable
         from kavka.client.settings import open_cluster
         from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
         from kavka.wire_client import BrokerUnavailable
@@ -217,7 +217,13 @@ class ConnectionOptions(NamedTuple):
             if uses_brokers:
                 await self.warn_of_target(settings)
             async with open_cluster(settings, timeout=timeout or DEFAULT_TIMEOUT) as cluster:
-                return await work(cluster)
+                try:
+                    return await work(cluster)
+                except BrokerUnavailable as error:
+                    if cluster.cluster_id is None or isinstance(error, NoBrokersAvailable):
+                        raise
+                    message = _one_unreachable_message(settings, self, error)
+                    raise click.ClickException(message) from error
 
         try:
             return asyncio.run(run())
@@ -347,7 +353,7 @@ def _unreachable_message(
     """Return the error message for a cluster that cannot be reached, with a hint for the user."""
     from kavka.client.connection import ResponseLost
 
-    servers = ",".join(format_address(host, port) for host, port in settings.servers)
+    servers = _servers(settings)
     reason = str(error).rstrip(".")
     if isinstance(error, ResponseLost) and settings.protocol == "PLAINTEXT":
         reason = (
@@ -358,9 +364,23 @@ def _unreachable_message(
     if is_default and (names := running_instances()):
         choices = " or ".join(shell_words("--context", name) for name in names)
         return f"Cannot reach any broker ({reason}). To use a running instance, add {choices}"
-    choice = options.context or ConnectionOptions(servers, options.file, {})
-    command = shell_words("kavka", "doctor", *choice.arguments())
-    return f"Cannot reach any broker ({reason}). For details, run: {command}"
+    return f"Cannot reach any broker ({reason}). {_doctor_hint(settings, options)}"
+
+
+def _one_unreachable_message(
+    settings: "ClientSettings", options: ConnectionOptions, error: Exception
+) -> str:
+    """Return the error message for a broker that fails after the cluster has responded."""
+    return f"Cannot reach a broker ({str(error).rstrip('.')}). {_doctor_hint(settings, options)}"
+
+
+def _doctor_hint(settings: "ClientSettings", options: ConnectionOptions) -> str:
+    choice = options.context or ConnectionOptions(_servers(settings), options.file, {})
+    return f"For details, run: {shell_words('kavka', 'doctor', *choice.arguments())}"
+
+
+def _servers(settings: "ClientSettings") -> str:
+    return ",".join(format_address(host, port) for host, port in settings.servers)
 
 
 def connection_options(command: Callable[..., int]) -> Callable[..., int]:

@@ -120,6 +120,15 @@ class _Display:
         for topic in throttled.topics:
             self._print_removal("--topic", topic, REPLICAS)
 
+    def left_rates(self, broker: int) -> None:
+        from kavka.client.admin.throttles import RATES
+
+        self.warn(
+            f"Broker {broker} cannot be reached, and may keep its throttle rates. Once it is back, "
+            "remove them with:"
+        )
+        self._print_removal("--broker", str(broker), RATES)
+
     def _print_removal(self, option: str, name: str, settings: tuple[str, ...]) -> None:
         words = option, name, "--delete-config", ",".join(settings), *self._connection.arguments()
         click.echo(f"  kavka configs alter {shell_words(*words)}", err=True)

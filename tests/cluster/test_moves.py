@@ -7,7 +7,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
 
-from kavka.client.admin import disk_space, log_dirs, reassignment
+from kavka.client.admin import disk_space, log_dirs, reassignment, throttles
 from kavka.client.admin.configs import (
     Change,
     ConfigResource,
@@ -243,6 +243,31 @@ def test_a_timeout_leaves_the_throttle_and_the_commands_that_remove_it(start, mo
         if line.startswith("  kavka "):
             assert run(*shlex.split(line)[1:]).returncode == 0
     assert not any(is_throttled(cluster, each) for each in resources)
+
+
+@pytest.mark.parametrize("step", ["set_rates", "clear_throttles"])
+def test_a_killed_target_is_named_and_only_it_stays_throttled(start, monkeypatch, step):
+    original = getattr(throttles, step)
+
+    async def kill_target_first(*arguments):
+        if cluster[2].running:
+            cluster[2].kill()
+        await original(*arguments)
+
+    cluster = start()
+    cluster.create("t", replica_assignment=[[1], [1]])
+    monkeypatch.setattr(throttles, step, kill_target_first)
+    done = kavka(cluster[1], "cluster spread --throttle 1000000")
+    monkeypatch.undo()
+    assert done.returncode == (1 if step == "set_rates" else 0)
+    assert "any broker" not in done.stderr and "Broker 2 cannot be reached" in done.stderr
+    assert not any(is_throttled(cluster, each) for each in ("--broker 1", "--topic t"))
+
+    cluster[2].start()
+    cluster.wait_for_brokers({1, 2})
+    (removal,) = (line for line in done.stderr.splitlines() if line.startswith("  kavka "))
+    assert run(*shlex.split(removal)[1:]).returncode == 0
+    assert not is_throttled(cluster, "--broker 2")
 
 
 def test_a_plan_that_starts_only_in_part_keeps_its_throttle_and_its_rollback(

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
@@ -14,7 +14,14 @@ from kavka.client.admin.brokers import describe_cluster, find_machines, log_dire
 from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.placement import ReplicaPlacer
 from kavka.client.admin.synchronous import describe_switches
-from kavka.client.admin.throttles import RATES, Moves, brokers_of, clear_throttles, throttle_moves
+from kavka.client.admin.throttles import (
+    RATES,
+    Moves,
+    brokers_of,
+    clear_throttles,
+    clear_where_reachable,
+    throttle_moves,
+)
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.errors import error_or_none, raise_on_error, unwrap
@@ -379,15 +386,24 @@ class Throttled(NamedTuple):
 
 
 async def release_throttles(
-    cluster: ClusterClient, topics: Iterable[str], brokers: Iterable[int]
+    cluster: ClusterClient,
+    topics: Iterable[str],
+    brokers: Iterable[int],
+    on_unreachable: Callable[[int], None] | None = None,
 ) -> Throttled:
     """Remove the replication throttles that no move needs, and return those that stay.
 
     The moves of all tools share a broker's rates. A rate that stays slows only the
     replicas that a topic lists. Raises KafkaError.
+
+    ``on_unreachable`` gets each broker that keeps its rates because it is down or unreachable.
+    Without it, a registered broker that is unreachable is an error.
     """
     copying = {each.topic for each in await list_reassignments(cluster) if each.adding}
     named = set(topics)
+    if on_unreachable is not None and not copying:
+        await clear_where_reachable(cluster, named, brokers, on_unreachable)
+        return Throttled([], [])
     running = sorted(set(await cluster.brokers()).intersection(brokers))
     await clear_throttles(cluster, named - copying, () if copying else running, RATES)
     return Throttled(sorted(named & copying), running if copying else [])

@@ -1,7 +1,7 @@
 """The settings that throttle moves (KIP-73): a rate on each broker, and replicas on each topic."""
 
 import asyncio
-from collections.abc import Awaitable, Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Final
 
 from kavka.client.admin.configs import (
@@ -14,6 +14,7 @@ from kavka.client.admin.configs import (
 from kavka.client.connection import ClusterClient
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.wire_client import BrokerUnavailable
 
 RATES: Final = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
 DIRECTORY_RATE: Final = "replica.alter.log.dirs.io.max.bytes.per.second"
@@ -93,6 +94,30 @@ async def clear_throttles(
         _alter(cluster, ConfigResource.TOPIC, dict.fromkeys(topics, replicas)),
         _alter_brokers(cluster, brokers, rates),
     )
+
+
+async def clear_where_reachable(
+    cluster: ClusterClient,
+    topics: Iterable[str],
+    brokers: Iterable[int],
+    on_unreachable: Callable[[int], None],
+) -> None:
+    """Remove the replication throttles, and report each broker that is down or unreachable.
+
+    Only a broker itself can change its rates. Raises KafkaError.
+    """
+
+    async def clear_rates(broker: int) -> None:
+        try:
+            await clear_throttles(cluster, (), [broker], RATES)
+        except BrokerUnavailable:
+            on_unreachable(broker)
+        except KafkaError as error:
+            if error.code is not ErrorCode.BROKER_NOT_AVAILABLE:
+                raise
+            on_unreachable(broker)
+
+    await _finish_all(clear_throttles(cluster, topics, ()), *map(clear_rates, sorted(brokers)))
 
 
 async def _alter_brokers(

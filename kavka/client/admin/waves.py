@@ -56,6 +56,9 @@ class Observer(Protocol):
     def left_throttled(self, throttled: Throttled) -> None:
         """Handle throttles that stay because moves may still be running."""
 
+    def left_rates(self, broker: int) -> None:
+        """Handle a broker whose rates stay because it is down or unreachable."""
+
 
 async def next_wave(
     cluster: ClusterClient, waiting: Plan, earlier: Schedule, options: MoveOptions
@@ -226,7 +229,9 @@ async def _clean_up(
         if running and not await _cancel(cluster, running, observer):
             observer.warn("Failed to cancel the moves. See kavka reassign --list")
         elif throttled is not None:
-            throttled = await reassignment.release_throttles(cluster, *throttled)
+            throttled = await reassignment.release_throttles(
+                cluster, *throttled, observer.left_rates
+            )
     finally:
         if throttled is not None and throttled.brokers:
             observer.left_throttled(throttled)
