@@ -2,6 +2,7 @@
 
 import json
 import shlex
+from contextlib import suppress
 
 import pytest
 from confluent_kafka import Producer
@@ -11,6 +12,7 @@ from kavka.client.admin import disk_space, log_dirs, reassignment, throttles
 from kavka.client.admin.configs import (
     Change,
     ConfigResource,
+    Operation,
     alter_configs,
     describe_configs,
 )
@@ -22,6 +24,7 @@ from kavka.protocol.messages.k45_alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
 )
 from kavka.protocol.topics import TopicPartition
+from kavka.wire_client import BrokerUnavailable
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, Cluster
 from tests.console.conftest import ANYWHERE
 from tests.support.admin import run_admin
@@ -245,21 +248,21 @@ def test_a_timeout_leaves_the_throttle_and_the_commands_that_remove_it(start, mo
     assert not any(is_throttled(cluster, each) for each in resources)
 
 
-@pytest.mark.parametrize("step", ["set_rates", "clear_throttles"])
-def test_a_killed_target_is_named_and_only_it_stays_throttled(start, monkeypatch, step):
-    original = getattr(throttles, step)
-
-    async def kill_target_first(*arguments):
-        if cluster[2].running:
+@pytest.mark.parametrize("operation", [Operation.SET, Operation.DELETE], ids=["start", "end"])
+def test_a_killed_target_is_named_and_only_it_stays_throttled(start, monkeypatch, operation):
+    async def kill_target_first(client, kind, changes):
+        if "2" in changes and changes["2"][0].operation is operation:
             cluster[2].kill()
-        await original(*arguments)
+            with suppress(BrokerUnavailable):  # the client notices that its connection is gone
+                await client.send(ApiVersionsRequest(), ApiVersionsResponse, 2)
+        return await alter_configs(client, kind, changes)
 
     cluster = start()
     cluster.create("t", replica_assignment=[[1], [1]])
-    monkeypatch.setattr(throttles, step, kill_target_first)
+    monkeypatch.setattr(throttles, "alter_configs", kill_target_first)
     done = kavka(cluster[1], "cluster spread --throttle 1000000")
     monkeypatch.undo()
-    assert done.returncode == (1 if step == "set_rates" else 0)
+    assert done.returncode == (1 if operation is Operation.SET else 0)
     assert "any broker" not in done.stderr and "Broker 2 cannot be reached" in done.stderr
     assert not any(is_throttled(cluster, each) for each in ("--broker 1", "--topic t"))
 
