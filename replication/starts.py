@@ -99,14 +99,12 @@ class FollowerStarts:
 
     def __init__(self, store: MetadataStore, is_alive: Callable[[int], bool]) -> None:
         """Begin without numbers. ``is_alive`` returns whether a broker is registered."""
+        self.confirmed: dict[tuple[int, str], int] = {}
+        """The numbers by broker id and rack id, so that a healthy fetch needs one lookup."""
         self._store = store
         self._is_alive = is_alive
-        self._confirmed: dict[int, int] = {}
+        self._latest: dict[int, int] = {}  # the same numbers by broker id
         self._reading: set[int] = set()
-
-    def is_confirmed(self, broker_id: int, start: int) -> bool:
-        """Return whether ``start`` is the number that ZooKeeper last showed for this broker."""
-        return self._confirmed.get(broker_id) == start
 
     def check_unconfirmed(self, broker_id: int, start: int) -> None:
         """Raise STALE_BROKER_EPOCH if ZooKeeper has shown a higher number than ``start``.
@@ -119,7 +117,7 @@ class FollowerStarts:
             self._reading.add(broker_id)
             read = self._store.exists(znodes.start_path(broker_id))
             read.add_done_callback(partial(self._on_read, broker_id))
-        if start < self._confirmed.get(broker_id, 0):
+        if start < self._latest.get(broker_id, 0):
             raise KafkaError(ErrorCode.STALE_BROKER_EPOCH)
 
     def _on_read(self, broker_id: int, read: "Future[Stat | None]") -> None:
@@ -127,4 +125,5 @@ class FollowerStarts:
         if read.cancelled() or read.exception() is not None:
             return  # the next fetch tries again
         stat = read.result()
-        self._confirmed[broker_id] = 0 if stat is None else stat.version
+        self._latest[broker_id] = 0 if stat is None else stat.version
+        self.confirmed = {(each, to_rack_id(start)): start for each, start in self._latest.items()}
