@@ -12,8 +12,9 @@ one transaction:
 2. A process registers only if its number is still the latest. With rule 1, a registered broker
    always has the latest number, and a replaced process never registers again.
 3. A follower's fetches carry its number, and a leader adds the follower to an ISR only if the
-   number of that fetch is still the latest. ZooKeeper orders this write and the write of rule 1.
-   If this one comes first, the new process finds itself in the ISR, and leaves. Otherwise it fails.
+   number of that fetch is still the latest. ZooKeeper orders the ISR write and the next start.
+   If the write comes first, the new process finds itself in the ISR, and leaves after a loss. If
+   the start comes first, the write fails.
 
 The fetches of an ISR member also acknowledge records, which involves no write. A leader therefore
 rejects a fetch if ZooKeeper has shown it a higher number (``FollowerStarts``). That can take long,
@@ -51,7 +52,7 @@ _DIGITS_MAX: Final = 9  # a znode's version has 32 bits
 
 
 async def next_start(store: MetadataStore, broker_id: int) -> int | None:
-    """Raise a broker's start number and return it, or return None if the id is registered.
+    """Increase a broker's start number and return it, or return None if the id is registered.
 
     Raises StoreError.
     """

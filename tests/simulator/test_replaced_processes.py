@@ -185,6 +185,21 @@ def test_it_exits_without_a_controlled_shutdown(is_id_free, settings, monkeypatc
     cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
 
 
+def test_its_restart_is_a_new_start_with_an_outdated_disk():
+    """A service manager restarts it. It must not lead, although its id is in the ISR."""
+    cluster = with_records()
+    old = cluster.nodes[2]
+    new = replace(cluster)
+    produce(cluster, 1)
+    for machine in (old, new, cluster.nodes[1], cluster.nodes[3]):
+        machine.kill(power=False)
+    start(cluster, 2)
+    assert 2 not in cluster.isr() and not cluster.leads(2)
+    start(cluster, 1, 3)
+    assert_nothing_is_lost(cluster)
+    assert cluster.log(2).log_end_offset == RECORDS + 1
+
+
 def test_it_does_not_register_if_it_was_replaced_while_starting():
     cluster = with_records()
     old = cluster.nodes[2]
@@ -212,6 +227,19 @@ def test_it_exits_if_its_number_was_deleted():
     cluster.nodes[2].process.loop.resume()
     cluster.wait(lambda: not cluster.nodes[2].is_up)
     assert messages[0].startswith("The znode /kavka/starts/2 was deleted")
+    start(cluster, 2)
+    assert_nothing_is_lost(cluster)
+
+
+def test_a_follower_whose_number_was_deleted_rejoins_the_isr_after_a_restart():
+    cluster = with_records()
+    cluster.zookeeper.tree.delete(Delete(znodes.start_path(2)))
+    cluster.network.block(2, 1)
+    produce(cluster, 1)
+    cluster.network.admit(2, 1)
+    pass_time(cluster, 10)
+    assert cluster.isr() == {1, 3}
+    take_down(cluster, 2)
     start(cluster, 2)
     assert_nothing_is_lost(cluster)
 
