@@ -353,6 +353,7 @@ class Broker:
             node_id=self.node_id,
             replicas=self.replicas,
             metadata=self.metadata,
+            store=self.store,
             peers=self.peers,
             new_producer_id=self.producer_ids.next,
             offsets=self.groups.offsets,

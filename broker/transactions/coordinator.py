@@ -21,11 +21,13 @@ from kavka.broker.coordination.timers import CallLater, Offload, call_later_on, 
 from kavka.broker.coordination.work_queue import WorkQueue
 from kavka.broker.synced_topics import AnySynced, none_synced
 from kavka.broker.transactions import records
+from kavka.broker.transactions.deleted_partitions import find_deleted
 from kavka.broker.transactions.expiration import TransactionExpiration
 from kavka.broker.transactions.held_requests import HeldRequests
 from kavka.broker.transactions.loading import TransactionPartition, TransactionReplay
 from kavka.broker.transactions.marker_sender import (
     RETRY_SECONDS,
+    FindDeleted,
     KnownPartitions,
     LocalMarkerChannel,
     MarkerChannel,
@@ -56,6 +58,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replicas.replica_manager import ReplicaManager
+    from kavka.replication.store.base import MetadataStore
 
 log = get_logger("kavka.transactions")
 
@@ -91,6 +94,7 @@ class TransactionCoordinator:
         state_log: StateLog,
         channel: MarkerChannel,
         metadata: KnownPartitions,
+        find_deleted: FindDeleted,
         new_producer_id: Callable[[], Awaitable[int]],
         clock: Clock,
         call_later: CallLater,
@@ -113,7 +117,7 @@ class TransactionCoordinator:
         self._active = False
         # Kafka uses the transaction timeout for these writes, but that can be as low as 1 ms.
         self._journal = Journal(state_log, clock, _UNCOMPRESSED, settings.request_timeout_ms, log)
-        self._sender = MarkerSender(channel, metadata, clock, call_later)
+        self._sender = MarkerSender(channel, metadata, find_deleted, call_later)
         self._owned = PartitionOwnership(
             log=state_log,
             clock=clock,
@@ -138,6 +142,7 @@ class TransactionCoordinator:
         node_id: int,
         replicas: "ReplicaManager",
         metadata: "MetadataCache",
+        store: "MetadataStore",
         peers: "Peers | None",
         new_producer_id: Callable[[], Awaitable[int]],
         offsets: TransactionalOffsets,
@@ -156,6 +161,7 @@ class TransactionCoordinator:
             ReplicaStateLog(replicas, TRANSACTION_STATE_TOPIC),
             _marker_channel(node_id, writer, peers, metadata),
             metadata,
+            partial(find_deleted, store),
             new_producer_id,
             clock,
             call_later_on(loop),
@@ -167,12 +173,7 @@ class TransactionCoordinator:
         )
 
     def start(self) -> None:
-        """Start serving requests and expiring transactions.
-
-        Call this method only once cluster metadata is available. Otherwise the coordinator could
-        mistake partitions that are not in the metadata yet for deleted ones, and send them no
-        transaction marker.
-        """
+        """Start serving requests and expiring transactions."""
         self._active = True
         self._expiration.start()
 

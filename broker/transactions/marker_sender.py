@@ -9,13 +9,12 @@ this broker is no longer the coordinator. Kafka's counterpart is
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
 
 from kavka.broker.coordination.timers import CallLater
 from kavka.broker.transactions.marker_writer import MarkerResults, MarkerWriter, TxnMarker
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
-from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 
 if TYPE_CHECKING:
@@ -24,11 +23,11 @@ if TYPE_CHECKING:
 log = get_logger("kavka.transactions")
 
 RETRY_SECONDS: Final = 0.2
-METADATA_SECONDS: Final = 10.0
-"""The time that the broker is given after startup to receive complete cluster metadata.
 
-After that, a partition that is missing from the metadata counts as deleted.
-"""
+FindDeleted: TypeAlias = Callable[
+    [Collection[TopicPartition], Callable[[Collection[TopicPartition]], None]], None
+]
+"""A function that passes those of some partitions that are certainly deleted to a callback."""
 
 _MARKED: Final = (
     ErrorCode.NONE,
@@ -114,13 +113,16 @@ class MarkerSender:
     """Sender of the transaction coordinator's markers, with leader lookup and retries."""
 
     def __init__(
-        self, channel: MarkerChannel, metadata: KnownPartitions, clock: Clock, call_later: CallLater
+        self,
+        channel: MarkerChannel,
+        metadata: KnownPartitions,
+        find_deleted: FindDeleted,
+        call_later: CallLater,
     ) -> None:
         self._channel = channel
         self._metadata = metadata
-        self._clock = clock
+        self._find_deleted = find_deleted
         self._call_later = call_later
-        self._metadata_complete_at = clock.monotonic() + METADATA_SECONDS
 
     def send(
         self,
@@ -139,23 +141,34 @@ class MarkerSender:
         self._attempt(_Delivery(name, marker, on_marked, is_active), partitions)
 
     def _attempt(self, delivery: _Delivery, partitions: Collection[TopicPartition]) -> None:
-        deleted: list[TopicPartition] = []
+        unknown: list[TopicPartition] = []
         waiting: list[TopicPartition] = []
         by_leader: dict[int, list[TopicPartition]] = {}
         for partition in partitions:
             state = self._metadata.partition(*partition)
-            if state is not None and state.leader >= 0:
-                by_leader.setdefault(state.leader, []).append(partition)
-            elif state is not None or self._clock.monotonic() < self._metadata_complete_at:
+            if state is None:
+                unknown.append(partition)
+            elif state.leader < 0:
                 waiting.append(partition)
             else:
-                deleted.append(partition)
+                by_leader.setdefault(state.leader, []).append(partition)
         if waiting:
             self._retry_later(delivery, waiting)
         for leader, led in by_leader.items():
             self._channel.write(
                 leader, delivery.marker, led, partial(self._on_results, delivery, leader)
             )
+        if unknown:
+            self._find_deleted(unknown, partial(self._on_deleted, delivery, unknown))
+
+    def _on_deleted(
+        self,
+        delivery: _Delivery,
+        unknown: Collection[TopicPartition],
+        deleted: Collection[TopicPartition],
+    ) -> None:
+        if waiting := sorted({*unknown}.difference(deleted)):
+            self._retry_later(delivery, waiting)
         if deleted and delivery.is_active():
             log.info(
                 "Skipped transaction markers for deleted partitions id=%.128s partitions=%d",

@@ -46,6 +46,7 @@ class Leaders:
     def __init__(self) -> None:
         self.leaders = {P0: ME, P1: ME, ELSEWHERE: 2}
         self.codes: dict[TopicPartition, ErrorCode] = {}
+        self.deleted: set[TopicPartition] = set()
         self.holds = False
         self.written: list[Written] = []
         self.waiting: list[Callable[[], None]] = []
@@ -53,6 +54,9 @@ class Leaders:
     def partition(self, name: str, index: int) -> PartitionState | None:
         leader = self.leaders.get(TopicPartition(name, index))
         return None if leader is None else PartitionState(leader, 0, (leader,), (leader,))
+
+    def find_deleted(self, partitions, done) -> None:
+        done(self.deleted.intersection(partitions))
 
     def write(
         self,
@@ -104,6 +108,7 @@ class Harness:
             self.log,
             self.leaders,
             self.leaders,
+            self.leaders.find_deleted,
             self.new_producer_id,
             self.clock,
             self.timers.call_later,

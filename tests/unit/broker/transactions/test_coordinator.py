@@ -9,7 +9,6 @@ import pytest
 from kavka.broker.coordination.state_log import write_error
 from kavka.broker.transactions import expiration, records
 from kavka.broker.transactions.marker_sender import (
-    METADATA_SECONDS,
     RETRY_SECONDS,
     LocalMarkerChannel,
 )
@@ -497,16 +496,16 @@ def test_a_standalone_broker_reports_another_leader_as_unavailable() -> None:
 
 def test_a_deleted_partition_gets_no_marker() -> None:
     harness = Harness()
-    harness.timers.advance(METADATA_SECONDS)
     identity = harness.producer()
     harness.add(identity, P0, P1)
     del harness.leaders.leaders[P0]
+    harness.leaders.deleted.add(P0)
     harness.end(identity, True)
     assert [w.partitions for w in harness.leaders.written] == [frozenset({P1})]
     assert harness.state() == "CompleteCommit"
 
 
-def test_unknown_partition_does_not_count_as_deleted_right_after_startup() -> None:
+def test_a_partition_that_is_only_unknown_does_not_count_as_deleted() -> None:
     harness = Harness()
     identity = harness.producer()
     harness.add(identity, P0)
@@ -515,7 +514,7 @@ def test_unknown_partition_does_not_count_as_deleted_right_after_startup() -> No
     after = Harness(log=harness.log, leads=False)
     del after.leaders.leaders[P0]
     after.transactions.on_elected(0, 6)
-    after.timers.advance(METADATA_SECONDS / 2)
+    after.timers.advance(60)
     assert after.leaders.written == []
     after.leaders.leaders[P0] = ME
     after.timers.advance(RETRY_SECONDS)
