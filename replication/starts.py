@@ -19,7 +19,8 @@ one transaction:
 The fetches of an ISR member also acknowledge records, which involves no write. A leader therefore
 rejects a fetch if ZooKeeper has shown it a higher number (``FollowerStarts``). That can take long,
 so from the moment that it proposes a process for the ISR, it also ignores the offsets of all
-earlier ones (``Partition.follower_fetched``).
+earlier ones (``Partition.follower_fetched``). A leader can restart within its epoch and forget
+that, so each broker reads all numbers before it registers.
 
 The znodes are never deleted, because a number that starts over could match an earlier process.
 
@@ -107,6 +108,12 @@ class FollowerStarts:
         self._latest: dict[int, int] = {}  # the same numbers by broker id
         self._reading: set[int] = set()
 
+    async def load(self) -> None:
+        """Read the numbers of all brokers. Call this after ``next_start``. Raises StoreError."""
+        store = SessionRetryingStore(self._store)
+        for name in filter(str.isdecimal, await store.children(znodes.STARTS)):
+            self._note(int(name), await store.exists(znodes.start_path(int(name))))
+
     def check_unconfirmed(self, broker_id: int, start: int) -> None:
         """Raise STALE_BROKER_EPOCH if ZooKeeper has shown a higher number than ``start``.
 
@@ -125,6 +132,8 @@ class FollowerStarts:
         self._reading.remove(broker_id)
         if read.cancelled() or read.exception() is not None:
             return  # the next fetch tries again
-        stat = read.result()
+        self._note(broker_id, read.result())
+
+    def _note(self, broker_id: int, stat: Stat | None) -> None:
         self._latest[broker_id] = 0 if stat is None else stat.version
         self.confirmed = {(each, to_rack_id(start)): start for each, start in self._latest.items()}

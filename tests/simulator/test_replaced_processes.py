@@ -31,6 +31,7 @@ from tests.simulator.steps import (
     produce,
     start,
     start_number,
+    state,
     take_down,
 )
 from tests.simulator.store import EMPTY, SimStore
@@ -149,6 +150,34 @@ def test_it_acknowledges_nothing_while_its_replacement_joins_the_isr():
     assert cluster.log(2).log_end_offset == RECORDS + 2
     lagging.catch_up()
     cluster.wait(lambda: 2 in cluster.isr())
+    assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
+
+
+def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch():
+    cluster = with_records()
+    hang_outside_the_isr(cluster)
+    epoch = state(cluster).leader_epoch
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    stop_copying(new)
+    leader = cluster.nodes[1]
+    others = cluster.nodes[3].process.loop, new.process.loop
+    for loop in others:  # so that no controller sees the restart
+        loop.pause()
+    cluster.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+    cluster.zookeeper.fire_watches()
+    leader.kill(power=False)
+    leader.start()
+    cluster.wait(lambda: leader.is_ready and cluster.leads(1))
+    for loop in others:
+        loop.resume()
+    pass_time(cluster, 1)
+    assert (state(cluster).leader_epoch, cluster.isr()) == (epoch, ALL)
+
+    leader.process.store.stall()
+    leader.process.loop.call_soon(leader.process.store.create, "/stuck")  # all reads wait behind it
+    resume_without_zookeeper(cluster)
+    assert cluster.produce(b"not on the replacement") is ErrorCode.REQUEST_TIMED_OUT
     assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
 
 
