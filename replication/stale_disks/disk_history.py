@@ -27,6 +27,10 @@ log = get_logger("kavka.replication")
 _CLOSE_SECONDS: Final = 5.0  # how long shutdown waits for ZooKeeper to record a failure
 
 
+def _latest_generation(records: dict[str, DirectoryRecord]) -> int:
+    return max((each.generation for each in records.values()), default=0)
+
+
 class DiskHistory:
     """The state of one broker's log directories, as kept in ZooKeeper. Owned by the event loop."""
 
@@ -79,6 +83,18 @@ class DiskHistory:
             self._on_offline(directory)
         self._directories.on_offline(self._on_offline)
 
+    async def catch_up(self) -> None:
+        """Compare again, if another process has begun a generation since ``load``.
+
+        Call this once the start number is raised. Raises StoreError.
+        """
+        with contextlib.suppress(NoNode, BadNode):  # ``load`` has handled both
+            data, _ = await self._store.get(self._path)
+            stored = znodes.decode_log_dirs(self._path, data)
+            if _latest_generation(stored) > _latest_generation(self._records):
+                self._records = stored
+                self._compare_generations()
+
     def _compare_generations(self) -> None:
         for directory in self._directories.online():
             record = self._record_of(directory)
@@ -100,7 +116,7 @@ class DiskHistory:
             return self._records[directory.path]
         gone = self._records.keys() - {each.path for each in self._directories}
         return DirectoryRecord(
-            max((each.generation for each in self._records.values()), default=0),
+            _latest_generation(self._records),
             failed=directory.generation > 0 and any(self._records[path].failed for path in gone),
         )
 

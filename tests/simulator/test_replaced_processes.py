@@ -229,6 +229,32 @@ def test_its_restart_is_a_new_start_with_an_outdated_disk():
     assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
+def test_its_disk_is_outdated_if_it_was_replaced_before_it_got_its_number(monkeypatch):
+    async def load_and_hang(history, load=DiskHistory.load):
+        await load(history)
+        monkeypatch.setattr(DiskHistory, "load", load)
+        old.process.loop.pause()
+        await asyncio.sleep(0.01)
+
+    cluster = with_records()
+    old = cluster.nodes[2]
+    take_down(cluster, 2)
+    monkeypatch.setattr(DiskHistory, "load", load_and_hang)
+    old.start()
+    cluster.wait(lambda: old.process.store and not old.is_running)
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    produce(cluster, 1)
+    for machine in (new, cluster.nodes[1], cluster.nodes[3]):
+        machine.kill(power=False)
+    old.process.loop.resume()
+    cluster.wait(lambda: old.is_ready, 60)
+    assert 2 not in cluster.isr() and not cluster.leads(2)
+    start(cluster, 1, 3)
+    assert_nothing_is_lost(cluster)
+    assert cluster.log(2).log_end_offset == RECORDS + 1
+
+
 def test_it_does_not_register_if_it_was_replaced_while_starting():
     cluster = with_records()
     old = cluster.nodes[2]
