@@ -5,6 +5,9 @@ ZooKeeper. A directory whose number is lower than the number in ZooKeeper is a n
 disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they also mean lost
 writes: the kernel never writes those pages again.
 
+A replaced process must not make its own disk look like the latest. A generation therefore grows by
+the start number, which is higher in the replacement, and the writes check that number.
+
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
 
@@ -12,9 +15,19 @@ import asyncio
 import contextlib
 from typing import Final
 
-from kavka.replication import znodes
+from kavka.replication import starts, znodes
+from kavka.replication.membership.registration import Replaced, failed_start_check
 from kavka.replication.stale_disks.rollback import stored_count
-from kavka.replication.store.base import MetadataStore, NodeExists, NoNode, StoreError
+from kavka.replication.store.base import (
+    Create,
+    MetadataStore,
+    MultiFailed,
+    NodeExists,
+    NoNode,
+    Operation,
+    SetData,
+    StoreError,
+)
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import BadNode, DirectoryRecord
 from kavka.runtime.loggers import get_logger
@@ -40,6 +53,7 @@ class DiskHistory:
         self._path = znodes.log_dirs_path(broker_id)
         self._directories = directories
         self._records: dict[str, DirectoryRecord] = {}
+        self._start: int | None = None  # this process's start number
         self._writing = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []  # at most one for each directory
 
@@ -83,11 +97,12 @@ class DiskHistory:
             self._on_offline(directory)
         self._directories.on_offline(self._on_offline)
 
-    async def catch_up(self) -> None:
+    async def catch_up(self, start: int) -> None:
         """Compare again, if another process has begun a generation since ``load``.
 
-        Call this once the start number is raised. Raises StoreError.
+        Call this once the start number has been raised to ``start``. Raises StoreError.
         """
+        self._start = start
         with contextlib.suppress(NoNode, BadNode):  # ``load`` has handled both
             data, _ = await self._store.get(self._path)
             stored = znodes.decode_log_dirs(self._path, data)
@@ -138,11 +153,11 @@ class DiskHistory:
 
         At the next start, a lower number on disk reveals a replaced or restored disk. The new
         number also clears the evidence of earlier data loss, so call this only after any such loss
-        has been handled. Raises StoreError.
+        has been handled. Raises Replaced or StoreError.
         """
         directories = self._directories
         latest = max(each.generation for each in (*directories, *self._records.values()))
-        await directories.clear_data_loss(latest + 1)
+        await directories.clear_data_loss(latest + (self._start or 1))
         before = self._records
         self._records = {
             **{each.path: before[each.path] for each in directories if each.path in before},
@@ -170,14 +185,24 @@ class DiskHistory:
     async def _record_failure(self) -> None:
         try:
             await self._write()
-        except StoreError as error:
+        except (Replaced, StoreError) as error:
             log.error("Failed to save a log directory failure in ZooKeeper error=%s", error)
 
     async def _write(self) -> None:
         async with self._writing:
             body = znodes.encode_log_dirs(self._records)
             try:
-                await self._store.set(self._path, body)
+                await self._apply(SetData(self._path, body))
             except NoNode:
                 with contextlib.suppress(NodeExists):  # resent after a lost response
-                    await self._store.create(self._path, body)
+                    await self._apply(Create(self._path, body))
+
+    async def _apply(self, write: Operation) -> None:
+        start = self._start
+        checks = [] if start is None else [starts.require_latest(self._broker_id, start)]
+        try:
+            await self._store.multi([*checks, write])
+        except MultiFailed as failure:
+            if failure.index < len(checks):
+                raise failed_start_check(self._broker_id, failure.error) from None
+            raise failure.error from None

@@ -255,6 +255,33 @@ def test_its_disk_is_outdated_if_it_was_replaced_before_it_got_its_number(monkey
     assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
+def test_its_late_generation_does_not_pass_for_its_replacements(monkeypatch):
+    async def hang_and_begin(history, *arguments, begin=DiskHistory.begin_generation):
+        monkeypatch.setattr(DiskHistory, "begin_generation", begin)
+        old.process.loop.pause()
+        await asyncio.sleep(0.01)
+        await begin(history, *arguments)
+
+    cluster = with_records()
+    old = cluster.nodes[2]
+    take_down(cluster, 2)
+    monkeypatch.setattr(DiskHistory, "begin_generation", hang_and_begin)
+    old.start()
+    cluster.wait(lambda: old.process.store and not old.is_running)
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    produce(cluster, 1)
+    old.process.loop.resume()
+    cluster.wait(lambda: has_failed_to_start(cluster, "Another process has started"))
+    for machine in (old, new, cluster.nodes[1], cluster.nodes[3]):
+        machine.kill(power=False)
+    start(cluster, 2)
+    assert 2 not in cluster.isr() and not cluster.leads(2)
+    start(cluster, 1, 3)
+    assert_nothing_is_lost(cluster)
+    assert cluster.log(2).log_end_offset == RECORDS + 1
+
+
 def test_it_does_not_register_if_it_was_replaced_while_starting():
     cluster = with_records()
     old = cluster.nodes[2]
