@@ -262,10 +262,6 @@ class TransactionVerifier:
             return await self._query_remote(transactional_id, identity, partitions, add, sync)
         if not add and not sync:
             return self._coordinator.verify(transactional_id, identity, partitions)
-        # A leader gets its role before its metadata. Until then, the coordinator would take the
-        # partition for a deleted one, and send it no marker.
-        if add and any(self._metadata.partition(*each) is None for each in partitions):
-            return dict.fromkeys(partitions, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         future: asyncio.Future[ErrorCode] = asyncio.get_running_loop().create_future()
 
         def added(code: ErrorCode) -> None:

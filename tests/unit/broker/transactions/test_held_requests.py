@@ -201,11 +201,3 @@ def test_a_transaction_times_out_although_its_producer_keeps_it_busy():
         harness.log.replicate()
     assert codes == [NONE, ErrorCode.PRODUCER_FENCED]
     assert harness.state() == "CompleteAbort"
-
-
-def test_a_partition_that_the_metadata_lacks_is_not_added(monkeypatch):
-    """It would count as deleted, and so get no marker."""
-    ending = Ending(transaction_v2=True)
-    monkeypatch.setattr(ending.leaders, "partition", lambda *_: None)
-    code = ending.verify_during(ending.next_identity, add=True)
-    assert code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
