@@ -30,13 +30,12 @@ def create(cluster, path, data=b""):
     cluster.zookeeper.fire_watches()
 
 
-def create_topic(cluster, topic_id=b"u" * 16):
-    """Create a topic that broker 3 leads."""
+def create_topic(cluster, topic_id=b"u" * 16, leader=3):
     configs = znodes.encode_config({"min.insync.replicas": "1"})
     create(cluster, znodes.config_path("topics", "u"), configs)
-    topic = znodes.TopicNode(topic_id, {0: [3]})
+    topic = znodes.TopicNode(topic_id, {0: [leader]})
     create(cluster, znodes.topic_path("u"), znodes.encode_topic(topic))
-    pass_time(cluster, 1)
+    step_until(cluster, lambda: cluster.leads(leader, NEW))
 
 
 def delete_topic(cluster):
@@ -45,6 +44,7 @@ def delete_topic(cluster):
 
 
 def write_in_a_transaction(client):
+    pass_time(client.cluster, 1)
     assert client.producer.add("u") == [NONE]
     client.turn_to(3)
     assert client.producer.produce("u", b"aborted") == NONE
@@ -87,6 +87,7 @@ def test_a_coordinator_between_a_deletion_and_a_recreation_skips_no_marker():
     client = with_controller_4()
     cluster = client.cluster
     create_topic(cluster)
+    pass_time(cluster, 1)
     cluster.network.block(4, 1)
     delete_topic(cluster)
     create_topic(cluster, b"v" * 16)
@@ -103,6 +104,21 @@ def test_a_coordinator_between_a_deletion_and_a_recreation_skips_no_marker():
     cluster.network.heal_all()
     wait_for_the_abort(client)
     assert cluster.log(3, NEW).log_end_offset == 2
+
+
+def test_a_coordinator_that_leads_a_topic_before_its_metadata_skips_no_marker():
+    client = with_controller_4()
+    cluster = client.cluster
+    create_topic(cluster, leader=1)
+    cluster.network.block(4, 1)
+    assert client.producer.produce("u", b"aborted", version=12) == NONE  # adds the partition
+    assert client.producer.end(committed=False, version=5) == NONE
+    pass_time(cluster, 1)
+    assert not cluster.nodes[1].process.broker.metadata.has_partition(*NEW)
+
+    cluster.network.heal_all()
+    wait_for_the_abort(client)
+    assert cluster.log(1, NEW).log_end_offset == 2
 
 
 @pytest.mark.parametrize("is_zookeeper_down", [False, True])
