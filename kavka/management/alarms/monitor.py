@@ -162,7 +162,7 @@ class AlarmMonitor:
     async def on_minute(self, minute: int, values: "Values", reading: "Reading") -> None:
         """Record a minute's metrics, and evaluate the alarm rules if that is this console's job.
 
-        Every broker has a console, but only one console in the cluster evaluates the rules.
+        A cluster can have several consoles, but only one of them evaluates the rules.
         """
         try:
             await self._process_minute(minute, values, reading)
