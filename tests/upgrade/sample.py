@@ -26,7 +26,7 @@ from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegis
 from tests.support.broker_process import free_port, wait_for
 
 HERE = Path(__file__).parent
-FORMATS = range(1, 13)
+FORMATS = range(1, 14)
 FIRST_TIMESTAMP = 1_750_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EVENTS = [(f"key-{n % 7}".encode(), f"event-{n}".encode()) for n in range(200)]

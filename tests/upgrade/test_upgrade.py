@@ -1,8 +1,8 @@
 """Data directories of released versions open completely and accept new writes.
 
-Formats 1 and 2 (encrypted) are those of the two releases 0.1.0, and each later format N is that of
-release 0.N.0. ``docs/reference/older-releases.md`` names the commits, and ``sample.py`` what each
-sample holds.
+Formats 1 and 2 (encrypted) are those of the two releases 0.1.0, formats 3 to 12 those of 0.3.0 to
+0.12.0, and format 13 is that of 1.0.0. ``docs/reference/older-releases.md`` names the commits, and
+``sample.py`` what each sample holds.
 """
 
 import pytest
