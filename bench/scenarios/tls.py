@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from bench.brokers import Kavka
+from bench.byte_costs import lowest_costs
 from bench.handshakes import connect_often
-from bench.measure import cpu_seconds, warm_memory
+from bench.measure import cpu_seconds
 from bench.run import Run
 from bench.table import OURS
-from bench.wire import Client, batch_of, fetch_frame, produce_frame
+from bench.wire import Client
 from tests.support import secured
 from tests.support.broker_process import free_port
 from tests.support.tls_broker import generate, values
@@ -21,8 +22,6 @@ from tests.support.tls_broker import generate, values
 KB: Final = 1 << 10
 USER: Final = "bench"
 SIZES: Final = {"16 KB": 16 * KB, "64 KB": 64 * KB, "1 MB": 1_000_000}
-BYTES: Final = 200_000_000  # produced and consumed per measurement
-IN_FLIGHT: Final = 5
 CONNECTIONS: Final = 200
 CIPHER: Final = "AES-256-GCM alone: CPU ms per MB"
 TLS_RECORD: Final = 16 * KB
@@ -59,6 +58,7 @@ class _Secured:
                 "listener.name.sasl_ssl.plain.sasl.jaas.config": users,
             }
         )
+        self.broker.bootstrap = f"127.0.0.1:{self._ports['PLAINTEXT']}"
 
     def connect(self, version: str = "", *, user: bool = False) -> Client:
         """Connect with TLS ``version`` (plaintext if empty), and with SASL PLAIN if ``user``."""
@@ -86,9 +86,6 @@ def run(run: Run) -> None:
         server = _Secured(Path(directory))
         try:
             server.broker.start()
-            with server.connect() as client:
-                for label in SIZES:
-                    client.create_topic(_topic(label))
             for number in range(run.rounds + 1):
                 print(f"  round {number} of {run.rounds}", flush=True)
                 _round(run, server, number == 0)
@@ -102,44 +99,22 @@ def _round(run: Run, server: _Secured, warm_up: bool) -> None:
             run.results.add(what, name, value)
 
     pid = server.broker.pid
-    total = int(BYTES * run.options.scale)
     for version in ("", *VERSIONS):
         column = {"": "plaintext", "TLS 1.3": OURS}.get(version, version)
-        for label, size in SIZES.items():
-            frame = produce_frame(_topic(label), 0, batch_of(size))
-            count = max(total // size, 10)
-            warm_memory(2 * BYTES >> 20)
-            with server.connect(version) as client:
-                cpu = cpu_seconds(pid)
-                pump(client, frame, count)
-                cpu = cpu_seconds(pid) - cpu
-            add(f"produce {label}: CPU ms per MB", cpu * 1e3 / (count * size / 1e6), column)
-        fetch = fetch_frame(_topic("1 MB"), [(0, 0)])
-        count = max(total // SIZES["1 MB"], 10)
         with server.connect(version) as client:
-            cpu = cpu_seconds(pid)
-            pump(client, fetch, count)
-            cpu = cpu_seconds(pid) - cpu
-        add("consume 1 MB: CPU ms per MB", cpu * 1e3 / count, column)
+            costs = {
+                label: lowest_costs(server.broker, client, size, run.options.scale)
+                for label, size in SIZES.items()
+            }
+        for label, cost in costs.items():
+            add(f"produce {label}: CPU ms per MB", cost.produce, column)
+        add("consume 1 MB: CPU ms per MB", costs["1 MB"].consume, column)
         for what, group, user in LOGINS:
             cpu = cpu_seconds(pid)
             connect_often(server.connector(version, user=user), CONNECTIONS, group)
             cpu = cpu_seconds(pid) - cpu
             add(f"{what}: CPU ms each", cpu * 1e3 / CONNECTIONS, column)
     add(CIPHER, cipher_ms())
-
-
-def _topic(label: str) -> str:
-    return "t" + label.replace(" ", "")
-
-
-def pump(client: Client, frame: bytes, count: int) -> None:
-    """Send a request ``count`` times, keeping ``IN_FLIGHT`` requests in flight."""
-    for number in range(count + IN_FLIGHT):
-        if number >= IN_FLIGHT:
-            assert client.receive_frame()
-        if number < count:
-            client.socket.sendall(frame)
 
 
 def cipher_ms() -> float:
