@@ -16,7 +16,7 @@ one transaction:
    If the write comes first, the new process finds itself in the ISR, and leaves after a loss. If
    the start comes first, the write fails.
 
-The history of the broker's disks is written with the same check (``disk_history.py``).
+The generations of the broker's disks are written with the same check (``disk_history.py``).
 
 The fetches of an ISR member also acknowledge records, which involves no write. A leader therefore
 rejects a fetch if ZooKeeper has shown it a higher number (``FollowerStarts``). That can take long,

@@ -6,7 +6,8 @@ disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they
 writes: the kernel never writes those pages again.
 
 A replaced process must not make its own disk look like the latest. A generation therefore grows by
-the start number, which is higher in the replacement, and the writes check that number.
+the start number, which is higher in the replacement, and the writes check that number. A process
+that has no number yet changes no generation: it only adds its disks' failures.
 
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
@@ -19,6 +20,7 @@ from kavka.replication import starts, znodes
 from kavka.replication.membership.registration import Replaced, failed_start_check
 from kavka.replication.stale_disks.rollback import stored_count
 from kavka.replication.store.base import (
+    BadVersion,
     Create,
     MetadataStore,
     MultiFailed,
@@ -102,13 +104,13 @@ class DiskHistory:
 
         Call this once the start number has been raised to ``start``. Raises StoreError.
         """
-        self._start = start
         with contextlib.suppress(NoNode, BadNode):  # ``load`` has handled both
             data, _ = await self._store.get(self._path)
             stored = znodes.decode_log_dirs(self._path, data)
             if _latest_generation(stored) > _latest_generation(self._records):
                 self._records = stored
                 self._compare_generations()
+        self._start = start  # last, because it lets our records replace the stored ones
 
     def _compare_generations(self) -> None:
         for directory in self._directories.online():
@@ -190,19 +192,48 @@ class DiskHistory:
 
     async def _write(self) -> None:
         async with self._writing:
-            body = znodes.encode_log_dirs(self._records)
-            try:
-                await self._apply(SetData(self._path, body))
-            except NoNode:
-                with contextlib.suppress(NodeExists):  # resent after a lost response
-                    await self._apply(Create(self._path, body))
+            if self._start is None:
+                await self._add_failures()
+            else:
+                await self._replace(self._start)
 
-    async def _apply(self, write: Operation) -> None:
-        start = self._start
-        checks = [] if start is None else [starts.require_latest(self._broker_id, start)]
+    async def _add_failures(self) -> None:
+        """Mark the failed directories in the stored history, which may be newer than ours."""
+        while True:
+            with contextlib.suppress(BadVersion, NodeExists):  # another process has just written
+                try:
+                    data, stat = await self._store.get(self._path)
+                except NoNode:
+                    await self._store.create(self._path, self._with_failures({}))
+                    return
+                try:
+                    stored = znodes.decode_log_dirs(self._path, data)
+                except BadNode:
+                    stored = {}
+                await self._store.set(self._path, self._with_failures(stored), stat.version)
+                return
+
+    def _with_failures(self, stored: dict[str, DirectoryRecord]) -> bytes:
+        """Encode the ``stored`` records, with the failures that this process has seen."""
+        failures = {
+            each.path: stored.get(each.path, self._record_of(each))._replace(failed=True)
+            for each in self._directories
+            if each.has_failed
+        }
+        return znodes.encode_log_dirs({**stored, **failures})
+
+    async def _replace(self, start: int) -> None:
+        body = znodes.encode_log_dirs(self._records)
         try:
-            await self._store.multi([*checks, write])
+            await self._apply(start, SetData(self._path, body))
+        except NoNode:
+            with contextlib.suppress(NodeExists):  # resent after a lost response
+                await self._apply(start, Create(self._path, body))
+
+    async def _apply(self, start: int, write: Operation) -> None:
+        try:
+            await self._store.multi([starts.require_latest(self._broker_id, start), write])
         except MultiFailed as failure:
-            if failure.index < len(checks):
+            if failure.index == 0:
                 raise failed_start_check(self._broker_id, failure.error) from None
             raise failure.error from None

@@ -229,14 +229,21 @@ def test_its_restart_is_a_new_start_with_an_outdated_disk():
     assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
-def test_its_disk_is_outdated_if_it_was_replaced_before_it_got_its_number(monkeypatch):
+@pytest.mark.parametrize("does_other_disk_fail", [False, True])
+def test_its_disk_is_outdated_if_it_was_replaced_before_it_got_its_number(
+    monkeypatch, does_other_disk_fail
+):
     async def load_and_hang(history, load=DiskHistory.load):
         await load(history)
         monkeypatch.setattr(DiskHistory, "load", load)
         old.process.loop.pause()
         await asyncio.sleep(0.01)
+        if does_other_disk_fail:
+            directories = history._directories
+            directories.failed(directories[1], OSError(errno.EIO, ""))
+            await asyncio.sleep(1)
 
-    cluster = with_records()
+    cluster = with_records(log_dirs="/data,/more")
     old = cluster.nodes[2]
     take_down(cluster, 2)
     monkeypatch.setattr(DiskHistory, "load", load_and_hang)
