@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from bench.brokers import Broker, erase
 from bench.measure import cpu_seconds
-from bench.wire import Client, batch_of, fetch_frame, new_topic_name, produce_frame
+from bench.wire import Client, batch_of, fetch_frame, new_topic_name, next_offset, produce_frame
 
 BYTES: Final = 200_000_000  # produced and consumed per attempt
 FETCH_BYTES: Final = 1_000_000
@@ -32,23 +32,31 @@ def lowest_costs(
     total = int(BYTES * scale)
     writes = max(min(total // size, _REQUESTS_MAX), 10)
     fetches = max(total // FETCH_BYTES, 10)
+    batch = batch_of(size)
+    records_per_batch = next_offset(memoryview(batch), 0)
     produce, consume = [], []
     for _ in range(_ATTEMPTS):
         topic = new_topic_name()
         client.create_topic(topic, 1, dict(config or {}))
-        write = produce_frame(topic, 0, batch_of(size))
-        produce.append(_cpu_ms_per_request(broker, client, write, writes) / (size / 1e6))
-        fetch = fetch_frame(topic, [(0, 0)])
-        consume.append(_cpu_ms_per_request(broker, client, fetch, fetches) / (FETCH_BYTES / 1e6))
+        cpu_ms, _ = _repeat(broker, client, produce_frame(topic, 0, batch), writes)
+        produce.append(cpu_ms / (writes * len(batch) / 1e6))
+        (end,) = client.log_ends(topic)
+        assert end.offset == writes * records_per_batch, "a write was refused"
+        fetch = fetch_frame(topic, [(0, 0)], max_bytes=FETCH_BYTES)
+        cpu_ms, received = _repeat(broker, client, fetch, fetches)
+        consume.append(cpu_ms / (received / 1e6))
         erase([topic], [broker])
     return Costs(min(produce), min(consume))
 
 
-def _cpu_ms_per_request(broker: Broker, client: Client, frame: bytes, count: int) -> float:
-    before = cpu_seconds(broker.pid)
+def _repeat(broker: Broker, client: Client, frame: bytes, count: int) -> tuple[float, int]:
+    """Send a request ``count`` times, and return the broker's CPU ms and the responses' bytes."""
+    before, received = cpu_seconds(broker.pid), 0
     for number in range(count + _IN_FLIGHT):
         if number >= _IN_FLIGHT:
-            assert client.receive_frame()
+            response = client.receive_frame()
+            assert response
+            received += len(response)
         if number < count:
             client.socket.sendall(frame)
-    return (cpu_seconds(broker.pid) - before) * 1e3 / count
+    return (cpu_seconds(broker.pid) - before) * 1e3, received

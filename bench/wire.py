@@ -26,6 +26,7 @@ from kavka.protocol.messages.k00_produce import (
 from kavka.protocol.messages.k01_fetch import FetchPartition, FetchRequest, FetchTopic
 from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsPartition,
+    ListOffsetsPartitionResponse,
     ListOffsetsRequest,
     ListOffsetsResponse,
     ListOffsetsTopic,
@@ -125,6 +126,10 @@ class Client(WireClient):
         if len(topic.partitions) != partitions or any(one.error_code for one in topic.partitions):
             return False
         # The metadata may name leaders that are not ready yet.
+        return not any(each.error_code for each in self.log_ends(name, partitions))
+
+    def log_ends(self, name: str, partitions: int = 1) -> Sequence[ListOffsetsPartitionResponse]:
+        """Return the end offset or the error of each partition of a topic."""
         request = ListOffsetsRequest(
             topics=[
                 ListOffsetsTopic(
@@ -136,8 +141,7 @@ class Client(WireClient):
                 )
             ]
         )
-        ends = self.call(request, ListOffsetsResponse, 1).topics[0].partitions
-        return not any(each.error_code for each in ends)
+        return self.call(request, ListOffsetsResponse, 1).topics[0].partitions
 
     def metadata(self, topics: Sequence[str], version: int = METADATA_VERSION) -> MetadataResponse:
         """Return the metadata of the given topics."""
