@@ -102,14 +102,16 @@ class DiskHistory:
     async def catch_up(self, start: int) -> None:
         """Compare again, if another process has begun a generation since ``load``.
 
-        Call this once the start number has been raised to ``start``. Raises StoreError.
+        Call this once the start number has been raised to ``start``. Raises Replaced or StoreError.
         """
         with contextlib.suppress(NoNode, BadNode):  # ``load`` has handled both
             data, _ = await self._store.get(self._path)
             stored = znodes.decode_log_dirs(self._path, data)
             if _latest_generation(stored) > _latest_generation(self._records):
-                self._records = stored
+                self._records = self._with_failures(stored)
                 self._compare_generations()
+        # After the read, so that our generation never builds on that of a replacement.
+        await self._apply(start)
         self._start = start  # last, because it lets our records replace the stored ones
 
     def _compare_generations(self) -> None:
@@ -155,11 +157,14 @@ class DiskHistory:
 
         At the next start, a lower number on disk reveals a replaced or restored disk. The new
         number also clears the evidence of earlier data loss, so call this only after any such loss
-        has been handled. Raises Replaced or StoreError.
+        has been handled, and after ``catch_up``. Raises Replaced or StoreError.
         """
+        assert self._start is not None
         directories = self._directories
-        latest = max(each.generation for each in (*directories, *self._records.values()))
-        await directories.clear_data_loss(latest + (self._start or 1))
+        # Not added to the disks' numbers: interrupted starts would add up to more than the next.
+        from_history = _latest_generation(self._records) + self._start
+        above_disks = max(each.generation for each in directories) + 1  # if the history was lost
+        await directories.clear_data_loss(max(from_history, above_disks))
         before = self._records
         self._records = {
             **{each.path: before[each.path] for each in directories if each.path in before},
@@ -181,7 +186,7 @@ class DiskHistory:
 
     def _on_offline(self, directory: LogDirectory) -> None:
         if directory.has_failed:
-            self._records[directory.path] = self._record_of(directory)._replace(failed=True)
+            self._records = self._with_failures(self._records)
             self._tasks.append(start_restarting(self._record_failure, self._directories.loop))
 
     async def _record_failure(self) -> None:
@@ -199,28 +204,33 @@ class DiskHistory:
 
     async def _add_failures(self) -> None:
         """Mark the failed directories in the stored history, which may be newer than ours."""
+
+        def marked(stored: dict[str, DirectoryRecord]) -> bytes:
+            return znodes.encode_log_dirs(self._with_failures(stored))
+
         while True:
             with contextlib.suppress(BadVersion, NodeExists):  # another process has just written
                 try:
                     data, stat = await self._store.get(self._path)
                 except NoNode:
-                    await self._store.create(self._path, self._with_failures({}))
+                    await self._store.create(self._path, marked({}))
                     return
                 try:
                     stored = znodes.decode_log_dirs(self._path, data)
                 except BadNode:
                     stored = {}
-                await self._store.set(self._path, self._with_failures(stored), stat.version)
+                await self._store.set(self._path, marked(stored), stat.version)
                 return
 
-    def _with_failures(self, stored: dict[str, DirectoryRecord]) -> bytes:
-        """Encode the ``stored`` records, with the failures that this process has seen."""
+    def _with_failures(self, records: dict[str, DirectoryRecord]) -> dict[str, DirectoryRecord]:
+        """Return the records, with the failures that this process has seen."""
+        unlisted = DirectoryRecord(_latest_generation(records))
         failures = {
-            each.path: stored.get(each.path, self._record_of(each))._replace(failed=True)
+            each.path: records.get(each.path, unlisted)._replace(failed=True)
             for each in self._directories
             if each.has_failed
         }
-        return znodes.encode_log_dirs({**stored, **failures})
+        return {**records, **failures}
 
     async def _replace(self, start: int) -> None:
         body = znodes.encode_log_dirs(self._records)
@@ -230,9 +240,10 @@ class DiskHistory:
             with contextlib.suppress(NodeExists):  # resent after a lost response
                 await self._apply(start, Create(self._path, body))
 
-    async def _apply(self, start: int, write: Operation) -> None:
+    async def _apply(self, start: int, *writes: Operation) -> None:
+        """Check that ``start`` is the latest number, in one transaction with the writes."""
         try:
-            await self._store.multi([starts.require_latest(self._broker_id, start), write])
+            await self._store.multi([starts.require_latest(self._broker_id, start), *writes])
         except MultiFailed as failure:
             if failure.index == 0:
                 raise failed_start_check(self._broker_id, failure.error) from None

@@ -11,7 +11,7 @@ from kavka.replication import znodes
 from kavka.replication.membership import known_brokers
 from kavka.replication.stale_disks.disk_history import DiskHistory
 from kavka.replication.starts import to_rack_id
-from kavka.replication.store.base import Delete
+from kavka.replication.store.base import Create, Delete
 from kavka.runtime.supervision import handling_fatal_errors
 from tests.simulator import node
 from tests.simulator.cluster import TP, Cluster
@@ -85,10 +85,11 @@ def hang_outside_the_isr(cluster):
     cluster.network.admit(2, 1)
 
 
-def second_process(cluster):
+def second_process(cluster, overrides=()):
     """Start another process with broker id 2 and an empty disk, and return its machine."""
     own = ("listeners", "broker.rack")
     settings = {key: value for key, value in cluster.nodes[2].settings.items() if key not in own}
+    settings.update(overrides)
     machine = Node(cluster.world, SPARE, cluster.network, cluster.zookeeper, settings)
     machine.start()
     cluster.wait(lambda: machine.process.store)
@@ -101,6 +102,18 @@ def replace(cluster):
     new = second_process(cluster)
     cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
     return new
+
+
+def assert_old_disk_is_outdated(cluster, new):
+    """Kill all brokers, and start broker 2's old machine first, which lacks the last record."""
+    for machine in (new, *cluster.nodes.values()):
+        if machine.process is not None:
+            machine.kill(power=False)
+    start(cluster, 2)
+    assert 2 not in cluster.isr() and not cluster.leads(2)
+    start(cluster, 1, 3)
+    assert_nothing_is_lost(cluster)
+    assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
 def stop_copying(machine):
@@ -217,16 +230,9 @@ def test_it_exits_without_a_controlled_shutdown(is_id_free, settings, monkeypatc
 def test_its_restart_is_a_new_start_with_an_outdated_disk():
     """A service manager restarts it. It must not lead, although its id is in the ISR."""
     cluster = with_records()
-    old = cluster.nodes[2]
     new = replace(cluster)
     produce(cluster, 1)
-    for machine in (old, new, cluster.nodes[1], cluster.nodes[3]):
-        machine.kill(power=False)
-    start(cluster, 2)
-    assert 2 not in cluster.isr() and not cluster.leads(2)
-    start(cluster, 1, 3)
-    assert_nothing_is_lost(cluster)
-    assert cluster.log(2).log_end_offset == RECORDS + 1
+    assert_old_disk_is_outdated(cluster, new)
 
 
 @pytest.mark.parametrize("does_other_disk_fail", [False, True])
@@ -280,13 +286,74 @@ def test_its_late_generation_does_not_pass_for_its_replacements(monkeypatch):
     produce(cluster, 1)
     old.process.loop.resume()
     cluster.wait(lambda: has_failed_to_start(cluster, "Another process has started"))
-    for machine in (old, new, cluster.nodes[1], cluster.nodes[3]):
-        machine.kill(power=False)
-    start(cluster, 2)
-    assert 2 not in cluster.isr() and not cluster.leads(2)
-    start(cluster, 1, 3)
-    assert_nothing_is_lost(cluster)
-    assert cluster.log(2).log_end_offset == RECORDS + 1
+    assert_old_disk_is_outdated(cluster, new)
+
+
+def test_it_does_not_build_on_its_replacements_generation(monkeypatch):
+    async def hang_and_catch_up(history, number, catch_up=DiskHistory.catch_up):
+        monkeypatch.setattr(DiskHistory, "catch_up", catch_up)
+        old.process.loop.pause()
+        await asyncio.sleep(0.01)
+        await catch_up(history, number)
+
+    cluster = with_records()
+    old = cluster.nodes[2]
+    take_down(cluster, 2)
+    monkeypatch.setattr(DiskHistory, "catch_up", hang_and_catch_up)
+    old.start()
+    cluster.wait(lambda: old.process.store and not old.is_running)
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    old.process.loop.resume()
+    cluster.wait(lambda: has_failed_to_start(cluster, "Another process has started"))
+    produce(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == ALL)
+    assert_old_disk_is_outdated(cluster, new)
+
+
+def test_its_interrupted_starts_do_not_outnumber_its_replacement(monkeypatch):
+    async def never_write(history):
+        attempts.append(history)
+        await asyncio.Future()
+
+    cluster = with_records()
+    old, attempts = cluster.nodes[2], []
+    take_down(cluster, 2)
+    with monkeypatch.context() as patch:
+        patch.setattr(DiskHistory, "_write", never_write)
+        for _ in range(2):
+            attempts.clear()
+            old.start()
+            cluster.wait(lambda: attempts)
+            old.kill(power=False)
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    produce(cluster, 1)
+    assert_old_disk_is_outdated(cluster, new)
+
+
+def test_its_failure_at_a_path_that_its_replacement_lacks_leaves_its_disk_outdated(monkeypatch):
+    async def load_hang_and_fail(history, load=DiskHistory.load):
+        await load(history)
+        monkeypatch.setattr(DiskHistory, "load", load)
+        old.process.loop.pause()
+        await asyncio.sleep(0.01)
+        history._directories.failed(history._directories[0], OSError(errno.EIO, ""))
+
+    cluster = with_records()
+    old = cluster.nodes[2]
+    take_down(cluster, 2)
+    monkeypatch.setattr(DiskHistory, "load", load_hang_and_fail)
+    old.start()
+    cluster.wait(lambda: old.process.store and not old.is_running)
+    new = second_process(cluster, {"log.dirs": "/more"})
+    cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    new.kill(power=False)
+    old.process.loop.resume()
+    cluster.wait(lambda: has_failed_to_start(cluster, "/data is offline"), 60)
+    data, _ = cluster.zookeeper.tree.get(znodes.log_dirs_path(2))
+    history = znodes.decode_log_dirs("", data)
+    assert history["/data"] == history["/more"]._replace(failed=True)
 
 
 def test_it_does_not_register_if_it_was_replaced_while_starting():
@@ -469,6 +536,22 @@ def test_a_process_without_a_usable_disk_replaces_no_other(monkeypatch):
     cluster.nodes[2].process.loop.resume()
     assert_nothing_is_lost(cluster)
     assert not messages
+
+
+def test_a_process_without_a_usable_disk_keeps_the_brokers_lost_heads(monkeypatch):
+    async def load_and_fail(history, load=DiskHistory.load):
+        await load(history)
+        history._directories.failed(history._directories[0], OSError(errno.EIO, ""))
+
+    cluster = with_records()
+    hang(cluster)
+    tree, head = cluster.zookeeper.tree, f"{znodes.LOST_HEADS}/2:1:t:0"
+    for path in (znodes.LOST_HEADS, head):
+        tree.create(Create(path, b""), cluster.zookeeper.now_ms())
+    monkeypatch.setattr(DiskHistory, "load", load_and_fail)
+    second_process(cluster)
+    cluster.wait(lambda: has_failed_to_start(cluster, "/data is offline"))
+    assert tree.exists(head)
 
 
 def test_a_number_from_another_zookeeper_locks_no_follower_out(caplog):
