@@ -1,5 +1,7 @@
 """Restored disks, replicas that reject LeaderAndIsr, and a ZooKeeper with old data or none."""
 
+import errno
+
 import pytest
 
 from kavka.broker.cluster.recovery.rebuild import RecoveryError
@@ -543,6 +545,29 @@ def test_one_broker_that_is_ahead_stays_out_alone_until_it_rejoins() -> None:
     assert cluster.produce(b"new", tp=OTHER, to=3) is ErrorCode.NONE
     assert values(cluster, 3, OTHER) == [b"rival"] * 3 + [b"new"]
     assert len(list(cluster.log(3, OTHER).leader_epochs.entries())) == 4
+
+
+def test_a_broker_does_not_start_while_a_log_to_set_aside_may_be_on_a_failed_disk(monkeypatch):
+    cluster = Cluster(log_dirs="/data,/more")
+    produce(cluster, 2)
+    node = cluster.nodes[3]
+    listdir = node.fs.listdir
+    kill(cluster, 3)
+    write_znode(cluster, znodes.DIVERGED)
+    write_znode(cluster, znodes.diverged_path(3), znodes.encode_partitions([TP]))
+
+    def failing(path):
+        if path.startswith("/data"):
+            raise OSError(errno.EIO, "Input/output error")
+        return listdir(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(node.fs, "listdir", failing)
+        message = refusal(cluster, 3)
+    assert "cannot set the log of t-0 aside: the log directory /data is offline" in message
+    start(cluster, 3)
+    wait_until_in_sync(cluster)
+    assert strays(cluster, 3) == ["t-0"]
 
 
 def test_a_rejoin_lets_a_stopped_cluster_start() -> None:
