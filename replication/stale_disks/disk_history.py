@@ -5,9 +5,9 @@ ZooKeeper. A directory whose number is lower than the number in ZooKeeper is a n
 disk or a restored snapshot. I/O errors are saved in ZooKeeper too, because they also mean lost
 writes: the kernel never writes those pages again.
 
-A replaced process must not make its own disk look like the latest. A generation therefore grows by
-the start number, which is higher in the replacement, and the writes check that number. A process
-that has no number yet changes no generation: it only adds its disks' failures.
+A replaced process must not make its own disk look like the latest. A new generation is therefore
+ZooKeeper's plus the start number, which is higher in the replacement, and the writes check that
+number. A process that has no number yet changes no generation: it only adds its disks' failures.
 
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
@@ -93,7 +93,7 @@ class DiskHistory:
                 directory.distrust()
         if self._records:
             self._compare_generations()
-        else:
+        if not _latest_generation(self._records):  # a failure alone vouches for no disk
             await self._compare_change_counts()
         for directory in self._directories:
             self._on_offline(directory)
@@ -161,10 +161,10 @@ class DiskHistory:
         """
         assert self._start is not None
         directories = self._directories
-        # Not added to the disks' numbers: interrupted starts would add up to more than the next.
-        from_history = _latest_generation(self._records) + self._start
-        above_disks = max(each.generation for each in directories) + 1  # if the history was lost
-        await directories.clear_data_loss(max(from_history, above_disks))
+        on_disk = max(each.generation for each in directories)
+        # On the disks, the numbers of interrupted starts would add up to more than the next one's.
+        base = _latest_generation(self._records) or on_disk
+        await directories.clear_data_loss(max(base + self._start, on_disk + 1))
         before = self._records
         self._records = {
             **{each.path: before[each.path] for each in directories if each.path in before},
@@ -213,7 +213,9 @@ class DiskHistory:
                 try:
                     data, stat = await self._store.get(self._path)
                 except NoNode:
-                    await self._store.create(self._path, marked({}))
+                    # With all directories, or the others could pass for the failed one, moved.
+                    listed = {each.path: DirectoryRecord(0) for each in self._directories}
+                    await self._store.create(self._path, marked(listed))
                     return
                 try:
                     stored = znodes.decode_log_dirs(self._path, data)

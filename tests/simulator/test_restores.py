@@ -1,6 +1,7 @@
 """Restored disks, replicas that reject LeaderAndIsr, and a ZooKeeper with old data or none."""
 
 import errno
+import json
 
 import pytest
 
@@ -15,6 +16,7 @@ from kavka.replication.controller.channels import LocalChannel
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
+from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
@@ -547,27 +549,63 @@ def test_one_broker_that_is_ahead_stays_out_alone_until_it_rejoins() -> None:
     assert len(list(cluster.log(3, OTHER).leader_epochs.entries())) == 4
 
 
-def test_a_broker_does_not_start_while_a_log_to_set_aside_may_be_on_a_failed_disk(monkeypatch):
+def recovered_with_a_conflicting_log() -> Cluster:
+    """Return a stopped cluster whose broker 3 has t-0, to be set aside, in /data."""
     cluster = Cluster(log_dirs="/data,/more")
+    create(cluster, OTHER, b"a")
     produce(cluster, 2)
-    node = cluster.nodes[3]
-    listdir = node.fs.listdir
-    kill(cluster, 3)
+    stop(cluster, *ALL)
+    for number in ALL:
+        run_recover(cluster.nodes[number], ALL)
     write_znode(cluster, znodes.DIVERGED)
     write_znode(cluster, znodes.diverged_path(3), znodes.encode_partitions([TP]))
+    return cluster
+
+
+def refusal_with_a_failed_disk(cluster: Cluster, call: str = "listdir") -> str:
+    fs = cluster.nodes[3].fs
+    healthy = getattr(fs, call)
 
     def failing(path):
-        if path.startswith("/data"):
+        is_due = call == "listdir" or any(name.endswith("-stray") for name in fs.listdir("/data"))
+        if path.startswith("/data") and is_due:
             raise OSError(errno.EIO, "Input/output error")
-        return listdir(path)
+        return healthy(path)
 
-    with monkeypatch.context() as patch:
-        patch.setattr(node.fs, "listdir", failing)
-        message = refusal(cluster, 3)
-    assert "cannot set the log of t-0 aside: the log directory /data is offline" in message
-    start(cluster, 3)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(fs, call, failing)
+        return refusal(cluster, 3)
+
+
+@pytest.mark.parametrize("call", ["listdir", "sync_dir"])
+def test_a_broker_does_not_start_while_a_log_to_set_aside_may_be_on_a_failed_disk(call) -> None:
+    cluster = recovered_with_a_conflicting_log()
+    message = refusal_with_a_failed_disk(cluster, call)
+    assert "/data is offline" in message and "remove it from log.dirs" in message
+    start(cluster, 1, 2, 3)
     wait_until_in_sync(cluster)
     assert strays(cluster, 3) == ["t-0"]
+
+
+def test_the_other_disk_stays_trusted_when_that_failed_disk_is_removed() -> None:
+    cluster = recovered_with_a_conflicting_log()
+    refusal_with_a_failed_disk(cluster)
+    cluster.nodes[3].settings["log.dirs"] = "/more"
+    start(cluster, 3)
+    assert 3 in cluster.isr(OTHER)
+
+
+def test_an_old_copy_is_still_found_after_that_refusal() -> None:
+    cluster = recovered_with_a_conflicting_log()
+    cluster_id = json.loads(cluster.zookeeper.tree.get(znodes.CLUSTER_ID)[0])["id"]
+    count = znodes.encode_change_count(cluster_id, 1000)
+    write_znode(cluster, znodes.change_count_path(3), count)
+    refusal_with_a_failed_disk(cluster)
+    found = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(LogDirectory, "distrust", lambda directory: found.append(directory.path))
+        start(cluster, 3)
+    assert "/more" in found
 
 
 def test_a_rejoin_lets_a_stopped_cluster_start() -> None:
