@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Final
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 
 from bench import slow_volume
 from bench.brokers import Broker, BrokerFactory, Kafka, running
@@ -99,9 +99,20 @@ class _Bystander:
         self._consumer = Consumer(client | {"group.id": "bystander"})
         self._commits = 0
         self._producer.init_transactions(LIMIT)
-        self.commit()
+        self._wait_for_coordinator()
         for _ in range(_WARM_UP_TRANSACTIONS):
             self.transact()
+
+    def _wait_for_coordinator(self) -> None:
+        """Commit until Kafka has loaded its offsets topic, which can outlast the retries."""
+        end = time.monotonic() + LIMIT
+        while True:
+            try:
+                return self.commit()
+            except KafkaException as error:
+                is_loading = error.args[0].code() == KafkaError.COORDINATOR_LOAD_IN_PROGRESS
+                if not is_loading or time.monotonic() > end:
+                    raise
 
     def transact(self) -> None:
         """Write a record to the synced topic in a transaction."""
