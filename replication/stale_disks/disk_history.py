@@ -86,7 +86,8 @@ class DiskHistory:
         try:
             await self._read()
         except NoNode:
-            pass
+            # A failure is stored with these, or one of them could pass for the failed one, moved.
+            self._records = {each.path: DirectoryRecord(0) for each in self._directories.online()}
         except BadNode as error:
             log.error("The log directory history is invalid, so data loss is assumed: %s", error)
             for directory in self._directories.online():
@@ -213,9 +214,7 @@ class DiskHistory:
                 try:
                     data, stat = await self._store.get(self._path)
                 except NoNode:
-                    # With all directories, or the others could pass for the failed one, moved.
-                    listed = {each.path: DirectoryRecord(0) for each in self._directories}
-                    await self._store.create(self._path, marked(listed))
+                    await self._store.create(self._path, marked(self._records))
                     return
                 try:
                     stored = znodes.decode_log_dirs(self._path, data)

@@ -587,9 +587,10 @@ def test_a_broker_does_not_start_while_a_log_to_set_aside_may_be_on_a_failed_dis
     assert strays(cluster, 3) == ["t-0"]
 
 
-def test_the_other_disk_stays_trusted_when_that_failed_disk_is_removed() -> None:
+@pytest.mark.parametrize("call", ["listdir", "sync_dir"])
+def test_the_other_disk_stays_trusted_when_that_failed_disk_is_removed(call) -> None:
     cluster = recovered_with_a_conflicting_log()
-    refusal_with_a_failed_disk(cluster)
+    refusal_with_a_failed_disk(cluster, call)
     cluster.nodes[3].settings["log.dirs"] = "/more"
     start(cluster, 3)
     assert 3 in cluster.isr(OTHER)
