@@ -582,6 +582,7 @@ def test_a_broker_does_not_start_while_a_log_to_set_aside_may_be_on_a_failed_dis
     cluster = recovered_with_a_conflicting_log()
     message = refusal_with_a_failed_disk(cluster, call)
     assert "/data is offline" in message and "remove it from log.dirs" in message
+    assert cluster.zookeeper.tree.exists(znodes.diverged_path(3)), "also after repeated starts"
     start(cluster, 1, 2, 3)
     wait_until_in_sync(cluster)
     assert strays(cluster, 3) == ["t-0"]
