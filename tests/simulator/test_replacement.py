@@ -40,7 +40,7 @@ from tests.simulator.compacted_steps import (
     was_replaced,
 )
 from tests.simulator.damage import overwrite, segment_files
-from tests.simulator.steps import kill, pass_time, start
+from tests.simulator.steps import kill, move_controller, pass_time, start
 
 pytestmark = pytest.mark.simulator
 
@@ -312,6 +312,8 @@ def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypa
     if event == "hold ends":
         monkeypatch.setattr("kavka.storage.compaction.cleaner._HOLD_MS", 500, raising=False)
     cluster = compacted(fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    if event == "restart":
+        move_controller(cluster, 2)  # broker 3 restarts while it is cut off from broker 1
     append(cluster, (b"earlier", None))
     churn(cluster)  # the copy has to pass a gap that hides a tombstone
     copy_slowly(cluster)
@@ -324,6 +326,8 @@ def test_a_copy_that_outlasts_delete_retention_ms_revives_no_key(event, monkeypa
     cluster.network.heal_all()
     assert_converges(cluster, *(2, 3) if event == "leader dies" else (1, 2, 3))
     assert was_replaced(cluster, 3) is (event == "hold ends")
+    replicas = cluster.nodes[2].process.broker.replicas
+    cluster.wait(lambda: not replicas.is_copied(TP))  # a follower learns of the new ISR later
     churn(cluster)
     assert b"gone" not in stored(cluster, 2)
 
