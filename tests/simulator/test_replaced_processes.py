@@ -116,6 +116,16 @@ def assert_old_disk_is_outdated(cluster, new):
     assert cluster.log(2).log_end_offset == RECORDS + 1
 
 
+def fail_directory(history, index=0):
+    directories = history._directories
+    directories.failed(directories[index], OSError(errno.EIO, ""))
+
+
+async def load_and_fail(history, load=DiskHistory.load):
+    await load(history)
+    fail_directory(history)
+
+
 def stop_copying(machine):
     fetchers = machine.process.broker.replicas._fetchers
     fetchers.retire()
@@ -245,8 +255,7 @@ def test_its_disk_is_outdated_if_it_was_replaced_before_it_got_its_number(
         old.process.loop.pause()
         await asyncio.sleep(0.01)
         if does_other_disk_fail:
-            directories = history._directories
-            directories.failed(directories[1], OSError(errno.EIO, ""))
+            fail_directory(history, 1)
             await asyncio.sleep(1)
 
     cluster = with_records(log_dirs="/data,/more")
@@ -338,7 +347,7 @@ def test_its_failure_at_a_path_that_its_replacement_lacks_leaves_its_disk_outdat
         monkeypatch.setattr(DiskHistory, "load", load)
         old.process.loop.pause()
         await asyncio.sleep(0.01)
-        history._directories.failed(history._directories[0], OSError(errno.EIO, ""))
+        fail_directory(history)
 
     cluster = with_records()
     old = cluster.nodes[2]
@@ -521,11 +530,6 @@ def test_a_second_process_does_not_outdate_a_broker_that_has_registered_again():
 
 
 def test_a_process_without_a_usable_disk_replaces_no_other(monkeypatch):
-    async def load_and_fail(history, load=DiskHistory.load):
-        await load(history)
-        directories = history._directories
-        directories.failed(directories[0], OSError(errno.EIO, ""))
-
     cluster = with_records()
     monkeypatch.setattr(DiskHistory, "load", load_and_fail)
     messages = exit_on_fatal_error(cluster.nodes[2])
@@ -539,10 +543,6 @@ def test_a_process_without_a_usable_disk_replaces_no_other(monkeypatch):
 
 
 def test_a_process_without_a_usable_disk_keeps_the_brokers_lost_heads(monkeypatch):
-    async def load_and_fail(history, load=DiskHistory.load):
-        await load(history)
-        history._directories.failed(history._directories[0], OSError(errno.EIO, ""))
-
     cluster = with_records()
     hang(cluster)
     tree, head = cluster.zookeeper.tree, f"{znodes.LOST_HEADS}/2:1:t:0"
