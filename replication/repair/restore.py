@@ -183,9 +183,7 @@ class Restore:
 
         The range includes the gaps around it, in which a less compacted replica has more batches.
         """
-        read = partial(read_around_errors, self._log.fs, segment.file(), FRONT_SIZE, found.position)
-        front = (await self._disk.reads.run(read)).ljust(FRONT_SIZE, b"\0")
-        offset = read_header(front).base_offset
+        offset = read_header(await self._read_damaged(segment, found, FRONT_SIZE)).base_offset
         end = found.last_offset + 1
         size = found.size - (OVERHEAD if segment.key_id else 0)
         if not found.base_offset <= offset < end:
@@ -195,10 +193,18 @@ class Restore:
             with suppress(NoIntactCopy):
                 for header, data in (await self._read(peer, offset, end))[:1]:
                     fits = len(data) == size and (has_all_bytes or header.next_offset == end)
-                    if fits and segment.is_same_batch(front, data):
+                    if not fits:
+                        continue
+                    damaged = await self._read_damaged(segment, found, found.size)
+                    if segment.is_same_batch(damaged, data):
                         self._exact[found] = peer, header.base_offset, header.next_offset
                         return data
         return b""
+
+    async def _read_damaged(self, segment: Segment, found: Damage, size: int) -> bytes:
+        """Return ``size`` bytes from the start of a range, with zeros for those that are lost."""
+        read = partial(read_around_errors, self._log.fs, segment.file(), size, found.position)
+        return (await self._disk.reads.run(read)).ljust(size, b"\0")
 
     async def _overwrite(self, segment: Segment, found: Damage, data: bytes) -> bool:
         """Write the batches over the damage; return whether the disk now holds them."""

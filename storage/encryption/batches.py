@@ -70,14 +70,13 @@ def _encrypt_batch(batch: memoryview, key: Key, run: bytes, count: bytes) -> tup
     return before + _CRC.pack(crc) + behind, encrypted
 
 
-def crc_with_nonce_of(stored: Buffer, batch: Buffer, key: Key) -> int:
-    """Return the CRC that ``batch`` has if it is encrypted with the nonce of ``stored``.
+def encrypt_with_nonce_of(stored: Buffer, batch: Buffer, key: Key) -> bytes:
+    """Return ``batch``, encrypted with the nonce of ``stored``.
 
     That identifies a damaged batch. The ciphertext reuses a nonce, so it must not be stored.
     """
     *_, run, count = _FRONT.unpack_from(stored)
-    front, _ = _encrypt_batch(memoryview(batch), key, run, count)
-    return int.from_bytes(front[_BEFORE_CRC.size : CRC_START])
+    return b"".join(_encrypt_batch(memoryview(batch), key, run, count))
 
 
 def decrypt(data: Buffer, keys: Keyring) -> bytes:

@@ -39,14 +39,15 @@ from collections.abc import Sequence
 from typing import Final
 
 from kavka.config.limits import ENCRYPTED_READ_BYTES_MAX
-from kavka.protocol.records.batch import LOG_OVERHEAD, MAGIC_OFFSET, read_header
-from kavka.storage.encryption.batches import FRONT_SIZE, crc_with_nonce_of, encrypt, key_id_of
+from kavka.protocol.records.batch import CRC_OFFSET, CRC_START, LOG_OVERHEAD, MAGIC_OFFSET
+from kavka.storage.encryption.batches import FRONT_SIZE, encrypt, encrypt_with_nonce_of, key_id_of
 from kavka.storage.encryption.keys import NO_KEYS, Key, Keyring, id_of
 from kavka.storage.fs import PAGE_SIZE, Buffer, File, FileSystem
 from kavka.storage.log.fetch_slice import EncryptedSlice, FetchSlice
 from kavka.storage.names import LOG_SUFFIX, segment_file
 from kavka.storage.open_files import OpenFiles
 
+_OFFSET_BYTES: Final = 8  # with which a batch begins
 MAPPED_APPEND_LIMIT: Final = 4 << 10  # bytes; larger appends use pwrite
 FILL_STEP: Final = 1 << 16  # bytes; pwrite pads the file with zeros to a multiple of this
 LARGE_FILL_STEP: Final = 1 << 18  # the same, for large appends and busy partitions
@@ -277,17 +278,20 @@ class SegmentFile:
         key = self._keys.get(self.key_id)
         return batches if key is None else b"".join(encrypt((batches,), self._keys, key))
 
-    def is_same_batch(self, front: bytes, intact: bytes) -> bool:
-        """Return whether a damaged batch, of which ``front`` is the start, was ``intact``.
+    def is_same_batch(self, damaged: bytes, intact: bytes) -> bool:
+        """Return whether a damaged batch was ``intact``.
 
-        The CRC decides, because the damage may have turned the offset into another batch's.
+        The offset is not enough, because the damage may have turned it into another batch's. The
+        CRC must match too, or else all the bytes that it covers.
         """
-        if intact[MAGIC_OFFSET] < 2:  # the offset, size and CRC precede it
-            return front[:MAGIC_OFFSET] == intact[:MAGIC_OFFSET]
-        stored, other = read_header(front), read_header(intact)
+        is_old_format = intact[MAGIC_OFFSET] < 2
         key = self._keys.get(self.key_id)
-        crc = other.crc if key is None else crc_with_nonce_of(front, intact, key)
-        return (stored.base_offset, stored.crc) == (other.base_offset, crc)
+        if key is not None and not is_old_format:
+            intact = encrypt_with_nonce_of(damaged, intact, key)
+        crc = slice(LOG_OVERHEAD, MAGIC_OFFSET) if is_old_format else slice(CRC_OFFSET, CRC_START)
+        has_same_offset = damaged[:_OFFSET_BYTES] == intact[:_OFFSET_BYTES]
+        has_same_crc = damaged[crc] == intact[crc]
+        return has_same_offset and (has_same_crc or damaged[crc.stop :] == intact[crc.stop :])
 
     def slice(self, position: int, size: int, offset: int) -> FetchSlice:
         """Return a slice of ``size`` bytes of the file, starting at ``position``.

@@ -108,6 +108,11 @@ def was_replaced(cluster, number):
     return any(name.startswith("truncated") for name in cluster.nodes[number].fs.listdir(HOME))
 
 
+def await_cleaner(cluster):
+    """Let a compaction end, whose copy of a segment would replace later damage."""
+    pass_time(cluster, 2)
+
+
 def spoil(cluster, number, text):
     file = next(e for e in segment_files(cluster.nodes[number], TP) if text in e.content())
     overwrite(file, file.content().index(text), b"!")

@@ -9,7 +9,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
     DescribeHealthResponse,
 )
-from kavka.protocol.records.batch import Record, read_header
+from kavka.protocol.records.batch import CRC_OFFSET, Record, read_header
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
 from kavka.storage.encryption.batches import FRONT_SIZE
@@ -23,6 +23,7 @@ from tests.simulator.compacted_steps import (
     KEYS,
     append,
     assert_converges,
+    await_cleaner,
     churn,
     compacted,
     configure,
@@ -39,7 +40,7 @@ from tests.simulator.compacted_steps import (
     values,
     was_replaced,
 )
-from tests.simulator.damage import overwrite, segment_files
+from tests.simulator.damage import batches_in, overwrite, segment_files
 from tests.simulator.steps import kill, move_controller, pass_time, start
 
 pytestmark = pytest.mark.simulator
@@ -103,6 +104,33 @@ def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is
     start(cluster, 3)
     assert_converges(cluster, 1, 3)
     assert b"<between>" in stored(cluster, 1)
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_a_batch_with_a_damaged_crc_is_taken_from_an_outdated_follower(is_encrypted):
+    """The follower is behind, so its whole log cannot replace the leader's."""
+    key = {"log_encryption_enable": "true", "log_encryption_key_location": encryption.ONE}
+    cluster = compacted(**(key if is_encrypted else {}))
+    between = cluster.log(1).log_end_offset + 1
+    for pair in (b"gone", b"<deleted>"), (b"last", b"<between>"), (b"gone", b"<deleted>"):
+        append(cluster, pair)
+    pass_time(cluster, 6)
+    cluster.nodes[3].settings["log.cleaner.enable"] = "false"
+    miss_tombstone(cluster, 2, 3)
+    await_cleaner(cluster)
+    [(file, at)] = [
+        (file, batch.position + CRC_OFFSET)
+        for file in segment_files(cluster.nodes[1], TP)
+        for batch in batches_in(file)
+        if batch.base_offset == between
+    ]
+    overwrite(file, at, bytes([file.cache[at] ^ 1]))
+    cluster.log(1).old_before = cluster.log(1).log_end_offset
+    start(cluster, 3)
+    wait_for_repair(cluster, 1)
+    cluster.wait(lambda: cluster.isr() == {1, 3}, 60)
+    for found in values(cluster.log(1)), values(cluster.log(3)):
+        assert found[b"last"] == b"<between>" and b"gone" not in found
 
 
 def with_less_compacted_follower(*pairs, **settings):
@@ -191,6 +219,7 @@ def test_compaction_does_not_explain_a_segments_lost_end(is_cut, starts):
 def test_a_follower_keeps_its_log_and_says_so_while_no_peer_can_replace_it(has_room, monkeypatch):
     cluster = compacted()
     miss_tombstone(cluster, 2, 3)
+    await_cleaner(cluster)
     spoil(cluster, 1, b"<neighbour>")  # the follower's batch has the deleted key too
     if not has_room:
         monkeypatch.setattr(Restore, "_require_room", no_room)
@@ -357,6 +386,7 @@ def test_an_upgraded_leader_with_gaps_that_it_never_cleaned_is_copied_once():
     cluster.nodes[1].settings["log.cleaner.enable"] = "false"
     start(cluster, 1)
     upgrade(cluster, 1)
+    cluster.nodes[3].settings["log.cleaner.enable"] = "false"  # or its bounds may change first
     copy_slowly(cluster)
     restart(cluster, 3)
     cluster.network.heal_all()
