@@ -9,6 +9,9 @@ A replaced process must not make its own disk look like the latest. A new genera
 ZooKeeper's plus the start number, which is higher in the replacement, and the writes check that
 number. A process that has no number yet changes no generation: it only adds its disks' failures.
 
+``kavka cluster recover`` erases the history, or leaves that of a backup. Later generations
+therefore begin at the time of the recovery, which puts them above those of every earlier disk.
+
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
 
@@ -40,6 +43,7 @@ from kavka.storage.directories.log_directory import LogDirectory
 log = get_logger("kavka.replication")
 
 _CLOSE_SECONDS: Final = 5.0  # how long shutdown waits for ZooKeeper to record a failure
+_GENERATIONS_PER_MS: Final = 1000  # more than the starts between two recoveries can use up
 
 
 def _latest_generation(records: dict[str, DirectoryRecord]) -> int:
@@ -162,9 +166,9 @@ class DiskHistory:
         """
         assert self._start is not None
         directories = self._directories
-        on_disk = max(each.generation for each in directories)
         # On the disks, the numbers of interrupted starts would add up to more than the next one's.
-        base = _latest_generation(self._records) or on_disk
+        base = max(_latest_generation(self._records), await self._generation_of_recovery())
+        on_disk = max(each.generation for each in directories)
         await directories.clear_data_loss(max(base + self._start, on_disk + 1))
         before = self._records
         self._records = {
@@ -173,6 +177,11 @@ class DiskHistory:
         }
         if self._records != before:
             await self._write()
+
+    async def _generation_of_recovery(self) -> int:
+        """Return the generation that stands for the last recovery, or 0 if there was none."""
+        recovered = await self._store.exists(znodes.RECOVERED)
+        return 0 if recovered is None else recovered.mtime_ms * _GENERATIONS_PER_MS
 
     async def close(self) -> None:
         """Wait briefly until any disk failures have been recorded in ZooKeeper.

@@ -13,6 +13,7 @@ from kavka.replication.stale_disks.disk_history import DiskHistory
 from kavka.replication.starts import to_rack_id
 from kavka.replication.store.base import Create, Delete
 from kavka.runtime.supervision import handling_fatal_errors
+from kavka.storage.directories.meta import CHANGE_COUNT
 from tests.simulator import node
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.lagging_store import LaggingStore
@@ -201,7 +202,8 @@ def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch
     leader.process.loop.call_soon(leader.process.store.create, "/stuck")  # all reads wait behind it
     resume_without_zookeeper(cluster)
     assert cluster.produce(b"not on the replacement") is ErrorCode.REQUEST_TIMED_OUT
-    assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
+    # It is lower if the leader was killed before its checkpoint.
+    assert cluster.log(1).high_watermark <= new.log(TP).log_end_offset
 
 
 def test_its_fetches_are_rejected_once_the_leader_has_read_the_new_number(caplog):
@@ -320,23 +322,60 @@ def test_it_does_not_build_on_its_replacements_generation(monkeypatch):
     assert_old_disk_is_outdated(cluster, new)
 
 
-def test_its_interrupted_starts_do_not_outnumber_its_replacement(monkeypatch):
+def interrupt_starts(cluster, count, monkeypatch):
+    """Kill broker 2 each time its disk has a new generation, and ZooKeeper does not yet."""
+
     async def never_write(history):
         attempts.append(history)
         await asyncio.Future()
 
-    cluster = with_records()
     old, attempts = cluster.nodes[2], []
-    take_down(cluster, 2)
     with monkeypatch.context() as patch:
         patch.setattr(DiskHistory, "_write", never_write)
-        for _ in range(2):
+        for _ in range(count):
             attempts.clear()
             old.start()
             cluster.wait(lambda: attempts)
             old.kill(power=False)
+
+
+def test_its_interrupted_starts_do_not_outnumber_its_replacement(monkeypatch):
+    cluster = with_records()
+    take_down(cluster, 2)
+    interrupt_starts(cluster, 2, monkeypatch)
     new = second_process(cluster)
     cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    produce(cluster, 1)
+    assert_old_disk_is_outdated(cluster, new)
+
+
+@pytest.mark.parametrize("zookeeper", ["wiped", "restored"])
+@pytest.mark.parametrize(
+    ("surveyed", "interrupted_starts"),
+    [((1, 2, 3), 0), ((1, 2, 3), 2), ((1, 3), 0)],
+    ids=["surveyed", "interrupted", "left out"],
+)
+def test_its_disk_is_outdated_if_it_was_replaced_right_after_a_recovery(
+    surveyed, zookeeper, interrupted_starts, monkeypatch
+):
+    cluster = with_records()
+    backup = cluster.zookeeper.back_up()
+    restart_often(cluster)
+    kill(cluster, *ALL)
+    cluster.zookeeper.restore(EMPTY if zookeeper == "wiped" else backup)
+    for number in surveyed:
+        run_recover(cluster.nodes[number], surveyed)
+    start(cluster, 1, 3)
+    interrupt_starts(cluster, interrupted_starts, monkeypatch)
+    new = second_process(cluster)
+    cluster.wait(lambda: new.is_ready)
+    cluster.zookeeper.reassign({TP: sorted(ALL)})
+    cluster.wait(lambda: cluster.isr() == ALL)
+    # Until then, the old disk's higher change count keeps its broker out.
+    old_count = int(cluster.nodes[2].fs.read_bytes(f"/data/{CHANGE_COUNT}").split()[0])
+    while new.process.broker.rollback._count < old_count:
+        new.process.loop.call_soon(new.process.broker.rollback.note_change)
+        pass_time(cluster, 1)
     produce(cluster, 1)
     assert_old_disk_is_outdated(cluster, new)
 
