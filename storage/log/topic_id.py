@@ -35,6 +35,12 @@ def read_topic_id(fs: FileSystem, directory: str) -> bytes:
     return ZERO_TOPIC_ID
 
 
+def creation_time_ms(fs: FileSystem, directory: str) -> int:
+    """Return when a log stored its topic id, or 0 if it has not. Raises OSError."""
+    stat = fs.stat(os.path.join(directory, PARTITION_METADATA))
+    return 0 if stat is None else stat.mtime_ms
+
+
 def write_topic_id(fs: FileSystem, directory: str, topic_id: bytes) -> None:
     """Write the topic id to ``partition.metadata``, unless the id is all zeros. Raises OSError.
 

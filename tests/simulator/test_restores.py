@@ -549,6 +549,59 @@ def test_one_broker_that_is_ahead_stays_out_alone_until_it_rejoins() -> None:
     assert len(list(cluster.log(3, OTHER).leader_epochs.entries())) == 4
 
 
+def after_rejoin() -> Cluster:
+    cluster = after_a_start_on_the_old_zookeeper()
+    start(cluster, 1, 2)
+    produce(cluster, 4)
+    run_rejoin(cluster.nodes[3])
+    stop(cluster, 1, 2)
+    return cluster
+
+
+def after_recovery_from_an_unnoticed_restore() -> Cluster:
+    """Return a stopped cluster whose brokers 1 and 3 have taken records in the same epoch."""
+    cluster = Cluster(log_retention_ms="-1")
+    produce(cluster, 2)
+    settle(cluster)
+    for node in cluster.nodes.values():
+        node.kill(power=False)
+    cluster.world.run(cluster.world.now + 10)
+    backup = cluster.zookeeper.back_up()
+    for timestamp, (number, value) in enumerate([(1, b"record"), (3, b"rival")], start=2):
+        cluster.zookeeper.restore(backup)
+        start(cluster, number)
+        cluster.wait(lambda number=number: cluster.leads(number) and cluster.isr() == {number})
+        batch = build_batch([Record(0, timestamp, None, value)], base_offset=0)
+        process = cluster.nodes[number].process
+        process.loop.call_soon(process.broker.replicas.append_internal, *TP, bytearray(batch))
+        if number == 1:  # so that the original history is ahead of ZooKeeper
+            start(cluster, 2)
+        cluster.world.run(cluster.world.now + 6)  # until the high watermark is checkpointed
+        kill(cluster, *(each for each in ALL if cluster.nodes[each].is_up))
+    for node in cluster.nodes.values():
+        run_recover(node, ALL)
+    return cluster
+
+
+@pytest.mark.parametrize("prepare", [after_rejoin, after_recovery_from_an_unnoticed_restore])
+def test_a_conflicting_log_is_set_aside_when_its_disk_returns(prepare) -> None:
+    cluster = prepare()
+    node = cluster.nodes[3]
+    old_disk = node.fs
+    node.replace_disk()
+    for _ in range(2):
+        start(cluster, *ALL)
+        wait_until_in_sync(cluster)
+        assert strays(cluster, 3) == []
+        stop(cluster, 3, 2, 1)
+
+    node.fs = old_disk
+    start(cluster, *ALL)
+    cluster.wait(lambda: cluster.isr() == set(ALL))
+    assert (values(cluster, 3), strays(cluster, 3)) == (values(cluster, 1), ["t-0"])
+    assert not cluster.zookeeper.tree.exists(znodes.diverged_path(3))
+
+
 def recovered_with_a_conflicting_log() -> Cluster:
     """Return a stopped cluster whose broker 3 has t-0, to be set aside, in /data."""
     cluster = Cluster(log_dirs="/data,/more")

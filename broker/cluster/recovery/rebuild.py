@@ -47,6 +47,7 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
+from kavka.replication.stale_disks.conflicting_logs import encode_conflicts
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -407,7 +408,7 @@ class Recovery:
             path = znodes.diverged_path(broker_id)
             await self._delete_tree(path)
             if copies:
-                body = znodes.encode_partitions(map(partition_of, copies))
+                body = encode_conflicts({partition_of(copy): copy.created_ms for copy in copies})
                 await write_nodes(self._store, [(znodes.DIVERGED, b""), (path, body)])
 
     async def _skip_used_ids(self, surveys: Sequence[Survey]) -> None:

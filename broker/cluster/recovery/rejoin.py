@@ -18,6 +18,7 @@ from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.stale_disks import rollback
+from kavka.replication.stale_disks.conflicting_logs import encode_conflicts
 from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -36,12 +37,12 @@ async def rejoin_broker(
     async with surveyed(config, world, open_store) as (survey, session):
         store, broker_id = SessionRetryingStore(session), survey.broker_id
         await _require_kept_out(store, survey)
-        replaced: list[TopicPartition] = []
+        replaced: dict[TopicPartition, int] = {}
         for copy in survey.copies:
             if not await _keep_or_leave(store, copy):
-                replaced.append(partition_of(copy))
+                replaced[partition_of(copy)] = copy.created_ms
         await notify_controller(store, [partition_of(copy) for copy in survey.copies])
-        diverged = znodes.diverged_path(broker_id), znodes.encode_partitions(replaced)
+        diverged = znodes.diverged_path(broker_id), encode_conflicts(replaced)
         await write_nodes(store, [(znodes.DIVERGED, b""), diverged])
         count = znodes.encode_change_count(survey.cluster_id, survey.change_count)
         await write_nodes(store, [(znodes.change_count_path(broker_id), count)])

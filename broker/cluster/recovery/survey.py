@@ -22,7 +22,7 @@ from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.log import Log
-from kavka.storage.log.topic_id import PARTITION_METADATA
+from kavka.storage.log.topic_id import creation_time_ms
 from kavka.storage.manager import LogManager
 
 _EPOCHS_MAX: Final = 50  # per log; a replica that lags further is treated as diverged
@@ -163,7 +163,6 @@ def _ends_encrypted(log: Log) -> bool:
 
 
 def _describe(log: Log, broker_id: int, fs: FileSystem) -> Copy:
-    metadata = fs.stat(os.path.join(log.directory, PARTITION_METADATA))
     entries = [
         each for each in log.leader_epochs.entries() if each.start_offset < log.log_end_offset
     ]
@@ -172,7 +171,7 @@ def _describe(log: Log, broker_id: int, fs: FileSystem) -> Copy:
         topic=log.topic_partition.topic,
         partition=log.topic_partition.partition,
         topic_id=znodes.encode_uuid(log.topic_id),
-        created_ms=0 if metadata is None else metadata.mtime_ms,
+        created_ms=creation_time_ms(fs, log.directory),
         start=log.log_start_offset,
         end=log.log_end_offset,
         high_watermark=log.high_watermark,
