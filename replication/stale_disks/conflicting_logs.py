@@ -4,14 +4,14 @@ Following that replica would truncate such a log, or continue it, because two co
 hand out the same leader epochs. The command therefore lists the logs, and the broker sets them
 aside at its next start.
 
-That start may lack a log's disk, which is not mounted or was replaced. Such a log stays listed. Its
-creation time tells it from the copy that the broker has made meanwhile.
+That start may lack a log's disk, which is not mounted or was replaced. A second znode therefore has
+the logs' creation times, which tell them from the copies that the broker makes meanwhile. A log
+stays in it until it is found, or until the command runs again.
 """
 
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import NamedTuple
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -23,56 +23,57 @@ from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.log.topic_id import creation_time_ms
 from kavka.storage.manager import LogManager
 
-
-class Conflicts(NamedTuple):
-    """The list of one broker's conflicting logs. Releases up to 0.12.0 know only ``pending``."""
-
-    pending: list[TopicPartition]  # any log of these conflicts, until the broker has started
-    created_ms: Mapping[TopicPartition, int]  # the logs that have not been set aside
-
-    def encode(self) -> bytes:
-        partitions = [tp._asdict() for tp in self.pending]
-        logs = [{**tp._asdict(), "created_ms": ms} for tp, ms in self.created_ms.items()]
-        return znodes.dump_body({"version": 1, "partitions": partitions, "logs": logs})
-
-    @classmethod
-    def decode(cls, path: str, data: bytes) -> "Conflicts":
-        """Decode the result of ``encode``. Raises BadNode."""
-        try:
-            created_ms = {
-                TopicPartition(each["topic"], int(each["partition"])): int(each["created_ms"])
-                for each in znodes.load_body(path, data).get("logs", ())
-            }
-        except (KeyError, TypeError, ValueError) as error:
-            raise BadNode(f"{path} does not list logs: {error!r}") from None
-        return cls(znodes.decode_partitions(path, data), created_ms)
+CreationTimes = Mapping[TopicPartition, int]
 
 
-def encode_conflicts(created_ms: Mapping[TopicPartition, int]) -> bytes:
-    """Return a new list of the logs with these creation times. 0 stands for an unknown time."""
-    return Conflicts([*created_ms], {tp: ms for tp, ms in created_ms.items() if ms}).encode()
+def conflict_nodes(broker_id: int, created_ms: CreationTimes) -> list[tuple[str, bytes]]:
+    """Return the znodes that list a broker's conflicting logs. A time of 0 is unknown."""
+    known = {tp: ms for tp, ms in created_ms.items() if ms}
+    return [
+        (znodes.DIVERGED, b""),
+        (znodes.diverged_times_path(broker_id), _encode_times(known)),
+        (znodes.diverged_path(broker_id), znodes.encode_partitions(created_ms)),
+    ]
+
+
+def _encode_times(created_ms: CreationTimes) -> bytes:
+    topics: dict[str, dict[int, int]] = {}
+    for tp, ms in created_ms.items():
+        topics.setdefault(tp.topic, {})[tp.partition] = ms
+    return znodes.dump_body({"version": 1, "topics": topics})
+
+
+def _decode_times(path: str, data: bytes) -> CreationTimes:
+    try:
+        return {
+            TopicPartition(topic, int(index)): int(ms)
+            for topic, partitions in znodes.load_body(path, data)["topics"].items()
+            for index, ms in partitions.items()
+        }
+    except (AttributeError, KeyError, TypeError, ValueError) as error:
+        raise BadNode(f"{path} does not list creation times: {error!r}") from None
 
 
 async def set_aside_conflicting(store: MetadataStore, broker_id: int, logs: LogManager) -> None:
     """Set a starting broker's listed logs aside. Raises StoreError and LogDirectoryError."""
-    path = znodes.diverged_path(broker_id)
-    try:
-        data, _ = await store.get(path)
-    except NoNode:
+    list_path, times_path = znodes.diverged_path(broker_id), znodes.diverged_times_path(broker_id)
+    listed: list[TopicPartition] | None = None
+    created_ms: CreationTimes = {}
+    with suppress(NoNode):
+        listed = znodes.decode_partitions(list_path, (await store.get(list_path))[0])
+    with suppress(NoNode):
+        created_ms = _decode_times(times_path, (await store.get(times_path))[0])
+    found = {tp for tp, ms in created_ms.items() if _creation_time(logs, tp) == ms}
+    if listed is None and not found:
         return
-    listed = Conflicts.decode(path, data)
-    returned = [tp for tp, ms in listed.created_ms.items() if _creation_time(logs, tp) == ms]
-    conflicting = {*listed.pending, *returned}
-    if not conflicting:
-        return
-    present = {tp for tp in conflicting if logs.get(tp) is not None}
-    absent = {tp: ms for tp, ms in listed.created_ms.items() if tp not in present}
-    await _set_aside(logs, sorted(conflicting))
-    if absent:
-        await store.set(path, Conflicts([], absent).encode())
+    await _set_aside(logs, sorted(found.union(listed or ())))
+    if absent := {tp: ms for tp, ms in created_ms.items() if tp not in found}:
+        await store.set(times_path, _encode_times(absent))
     else:
-        with suppress(NoNode):  # resent after a lost response
-            await store.delete(path)
+        with suppress(NoNode):  # an older release has written the list
+            await store.delete(times_path)
+    with suppress(NoNode):  # an earlier start has deleted it
+        await store.delete(list_path)
 
 
 def _creation_time(logs: LogManager, tp: TopicPartition) -> int | None:

@@ -18,6 +18,7 @@ from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
 from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT
+from kavka.storage.log.topic_id import PARTITION_METADATA
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.node import Node
@@ -599,7 +600,20 @@ def test_a_conflicting_log_is_set_aside_when_its_disk_returns(prepare) -> None:
     start(cluster, *ALL)
     cluster.wait(lambda: cluster.isr() == set(ALL))
     assert (values(cluster, 3), strays(cluster, 3)) == (values(cluster, 1), ["t-0"])
-    assert not cluster.zookeeper.tree.exists(znodes.diverged_path(3))
+    assert not cluster.zookeeper.tree.exists(znodes.diverged_times_path(3))
+
+
+def test_a_conflicting_log_stays_listed_when_another_of_its_partition_is_set_aside() -> None:
+    cluster = after_rejoin()
+    node, path = cluster.nodes[3], f"/data/{TP}/{PARTITION_METADATA}"
+    original = snapshot(node)
+    node.fs.set_mtime(path, node.fs.stat(path).mtime_ms + 1)
+    start(cluster, *ALL)
+    assert strays(cluster, 3) == ["t-0"]
+    restore_disk(node, original)
+    start(cluster, 3)
+    wait_until_in_sync(cluster)
+    assert (values(cluster, 3), strays(cluster, 3)) == ([b"record"] * 6, ["t-0"])
 
 
 def recovered_with_a_conflicting_log() -> Cluster:

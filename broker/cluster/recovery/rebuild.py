@@ -47,7 +47,7 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import encode_conflicts
+from kavka.replication.stale_disks.conflicting_logs import conflict_nodes
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -405,11 +405,11 @@ class Recovery:
                     f"Broker {broker_id} has a conflicting log of {partition_of(copy)} that ends "
                     f"at offset {copy.end}. It will keep that log in a -stray directory."
                 )
-            path = znodes.diverged_path(broker_id)
-            await self._delete_tree(path)
+            await self._delete_tree(znodes.diverged_path(broker_id))
+            await self._delete_tree(znodes.diverged_times_path(broker_id))
             if copies:
-                body = encode_conflicts({partition_of(copy): copy.created_ms for copy in copies})
-                await write_nodes(self._store, [(znodes.DIVERGED, b""), (path, body)])
+                created_ms = {partition_of(copy): copy.created_ms for copy in copies}
+                await write_nodes(self._store, conflict_nodes(broker_id, created_ms))
 
     async def _skip_used_ids(self, surveys: Sequence[Survey]) -> None:
         """Move the counters of producer ids and broker ids past all ids that may be in use.
