@@ -6,7 +6,8 @@ aside at its next start.
 
 That start may lack a log's disk, which is not mounted or was replaced. A second znode therefore has
 the logs' creation times, which tell them from the copies that the broker makes meanwhile. A log
-stays in it until it is found, or until the command runs again.
+stays in it until it is found, or until the command runs again. It is set aside only if its disk is
+outdated: one that the broker has used since may have been chosen by an older release's command.
 """
 
 import asyncio
@@ -66,7 +67,9 @@ async def set_aside_conflicting(store: MetadataStore, broker_id: int, logs: LogM
     found = {tp for tp, ms in created_ms.items() if _creation_time(logs, tp) == ms}
     if listed is None and not found:
         return
-    await _set_aside(logs, sorted(found.union(listed or ())))
+    outdated = [each for each in logs.directories if each.is_replaced]
+    returned = {tp for tp in found if logs.directory_of(tp) in outdated}
+    await _set_aside(logs, sorted(returned.union(listed or ())))
     if absent := {tp: ms for tp, ms in created_ms.items() if tp not in found}:
         await store.set(times_path, _encode_times(absent))
     else:

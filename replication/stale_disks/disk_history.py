@@ -10,7 +10,8 @@ ZooKeeper's plus the start number, which is higher in the replacement, and the w
 number. A process that has no number yet changes no generation: it only adds its disks' failures.
 
 ``kavka cluster recover`` erases the history, or leaves that of a backup. Later generations
-therefore begin at the time of the recovery, which puts them above those of every earlier disk.
+therefore begin at the time of the recovery, which puts them above those of every earlier disk. The
+same holds after ``kavka cluster rejoin``, for a disk that has its number from another ZooKeeper.
 
 A directory that the history does not list is not assumed to be intact: it may be a copy.
 """
@@ -179,9 +180,15 @@ class DiskHistory:
             await self._write()
 
     async def _generation_of_recovery(self) -> int:
-        """Return the generation that stands for the last recovery, or 0 if there was none."""
+        """Return the generation that stands for the last recovery or rejoin, or else 0."""
         recovered = await self._store.exists(znodes.RECOVERED)
-        return 0 if recovered is None else recovered.mtime_ms * _GENERATIONS_PER_MS
+        # This remains only while a disk that the command has read is missing.
+        conflicts = await self._store.exists(znodes.diverged_times_path(self._broker_id))
+        time_ms = max(
+            0 if recovered is None else recovered.mtime_ms,
+            0 if conflicts is None else conflicts.ctime_ms,  # starts change the other time
+        )
+        return time_ms * _GENERATIONS_PER_MS
 
     async def close(self) -> None:
         """Wait briefly until any disk failures have been recorded in ZooKeeper.

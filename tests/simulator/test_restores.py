@@ -17,7 +17,7 @@ from kavka.replication.partitions.partition import Partition
 from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
 from kavka.storage.directories.log_directory import LogDirectory
-from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT
+from kavka.storage.directories.meta import BOOT, BOOT_ID, CHANGE_COUNT, read_generation
 from kavka.storage.log.topic_id import PARTITION_METADATA
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
@@ -601,6 +601,26 @@ def test_a_conflicting_log_is_set_aside_when_its_disk_returns(prepare) -> None:
     cluster.wait(lambda: cluster.isr() == set(ALL))
     assert (values(cluster, 3), strays(cluster, 3)) == (values(cluster, 1), ["t-0"])
     assert not cluster.zookeeper.tree.exists(znodes.diverged_times_path(3))
+
+
+def test_a_log_that_an_older_release_has_chosen_since_stays_in_use() -> None:
+    cluster = after_recovery_from_an_unnoticed_restore()
+    # Its recovery replaces the list, and does not know the creation times.
+    cluster.zookeeper.tree.delete(Delete(znodes.diverged_path(3)))
+    start(cluster, 3)
+    assert strays(cluster, 3) == []
+    assert not cluster.zookeeper.tree.exists(znodes.diverged_times_path(3))
+
+
+def test_a_rejoined_disk_is_outdated_once_its_broker_has_run_on_another() -> None:
+    cluster = after_rejoin()
+    node = cluster.nodes[3]
+    old_disk = node.fs
+    node.replace_disk()
+    start(cluster, *ALL)
+    history = cluster.zookeeper.tree.get(znodes.log_dirs_path(3))[0]
+    latest = znodes.decode_log_dirs("", history)["/data"].generation
+    assert read_generation(old_disk, "/data")[0] < latest
 
 
 def test_a_conflicting_log_stays_listed_when_another_of_its_partition_is_set_aside() -> None:
