@@ -6,8 +6,8 @@ aside at its next start.
 
 That start may lack a log's disk, which is not mounted or was replaced. A second znode therefore has
 the logs' creation times, which tell them from the copies that the broker makes meanwhile. A log
-stays in it until it is found, or until the command runs again. It is set aside only if its disk is
-outdated: one that the broker has used since may have been chosen by an older release's command.
+stays in it until it is found, or until a command runs again. Starts never delete that znode,
+because ``disk_history.py`` takes the time of a rejoin from it.
 """
 
 import asyncio
@@ -27,8 +27,15 @@ from kavka.storage.manager import LogManager
 CreationTimes = Mapping[TopicPartition, int]
 
 
+async def forget_conflicts(store: MetadataStore, broker_id: int) -> None:
+    """Delete what an earlier command has listed. Raises StoreError."""
+    for path in znodes.diverged_path(broker_id), znodes.diverged_times_path(broker_id):
+        with suppress(NoNode):
+            await store.delete(path)
+
+
 def conflict_nodes(broker_id: int, created_ms: CreationTimes) -> list[tuple[str, bytes]]:
-    """Return the znodes that list a broker's conflicting logs. A time of 0 is unknown."""
+    """Return the znodes to create after ``forget_conflicts``. A time of 0 is unknown."""
     known = {tp: ms for tp, ms in created_ms.items() if ms}
     return [
         (znodes.DIVERGED, b""),
@@ -59,24 +66,29 @@ async def set_aside_conflicting(store: MetadataStore, broker_id: int, logs: LogM
     """Set a starting broker's listed logs aside. Raises StoreError and LogDirectoryError."""
     list_path, times_path = znodes.diverged_path(broker_id), znodes.diverged_times_path(broker_id)
     listed: list[TopicPartition] | None = None
-    created_ms: CreationTimes = {}
     with suppress(NoNode):
         listed = znodes.decode_partitions(list_path, (await store.get(list_path))[0])
-    with suppress(NoNode):
-        created_ms = _decode_times(times_path, (await store.get(times_path))[0])
+    created_ms = await _read_times(store, times_path)
     found = {tp for tp, ms in created_ms.items() if _creation_time(logs, tp) == ms}
     if listed is None and not found:
         return
-    outdated = [each for each in logs.directories if each.is_replaced]
-    returned = {tp for tp in found if logs.directory_of(tp) in outdated}
-    await _set_aside(logs, sorted(returned.union(listed or ())))
-    if absent := {tp: ms for tp, ms in created_ms.items() if tp not in found}:
+    await _set_aside(logs, sorted(found.union(listed or ())))
+    if found:
+        absent = {tp: ms for tp, ms in created_ms.items() if tp not in found}
         await store.set(times_path, _encode_times(absent))
-    else:
-        with suppress(NoNode):  # an older release has written the list
-            await store.delete(times_path)
-    with suppress(NoNode):  # an earlier start has deleted it
+    with suppress(NoNode):  # an earlier start has deleted it, or the response was lost
         await store.delete(list_path)
+
+
+async def _read_times(store: MetadataStore, path: str) -> CreationTimes:
+    """Return the creation times, unless an older release has since made a recovery."""
+    try:
+        data, stat = await store.get(path)
+    except NoNode:
+        return {}
+    recovered = await store.exists(znodes.RECOVERED)
+    is_superseded = recovered is not None and recovered.mzxid > stat.czxid
+    return {} if is_superseded else _decode_times(path, data)
 
 
 def _creation_time(logs: LogManager, tp: TopicPartition) -> int | None:

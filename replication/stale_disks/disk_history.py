@@ -182,7 +182,6 @@ class DiskHistory:
     async def _generation_of_recovery(self) -> int:
         """Return the generation that stands for the last recovery or rejoin, or else 0."""
         recovered = await self._store.exists(znodes.RECOVERED)
-        # This remains only while a disk that the command has read is missing.
         conflicts = await self._store.exists(znodes.diverged_times_path(self._broker_id))
         time_ms = max(
             0 if recovered is None else recovered.mtime_ms,

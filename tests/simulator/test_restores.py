@@ -1,5 +1,6 @@
 """Restored disks, replicas that reject LeaderAndIsr, and a ZooKeeper with old data or none."""
 
+import asyncio
 import errno
 import json
 
@@ -14,6 +15,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.channels import LocalChannel
 from kavka.replication.partitions.partition import Partition
+from kavka.replication.stale_disks.disk_history import DiskHistory
 from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
 from kavka.storage.directories.log_directory import LogDirectory
@@ -600,16 +602,16 @@ def test_a_conflicting_log_is_set_aside_when_its_disk_returns(prepare) -> None:
     start(cluster, *ALL)
     cluster.wait(lambda: cluster.isr() == set(ALL))
     assert (values(cluster, 3), strays(cluster, 3)) == (values(cluster, 1), ["t-0"])
-    assert not cluster.zookeeper.tree.exists(znodes.diverged_times_path(3))
+    assert b'"t"' not in cluster.zookeeper.tree.get(znodes.diverged_times_path(3))[0]
 
 
 def test_a_log_that_an_older_release_has_chosen_since_stays_in_use() -> None:
     cluster = after_recovery_from_an_unnoticed_restore()
     # Its recovery replaces the list, and does not know the creation times.
     cluster.zookeeper.tree.delete(Delete(znodes.diverged_path(3)))
+    write_znode(cluster, znodes.RECOVERED, znodes.encode_brokers(ALL))
     start(cluster, 3)
     assert strays(cluster, 3) == []
-    assert not cluster.zookeeper.tree.exists(znodes.diverged_times_path(3))
 
 
 def test_a_rejoined_disk_is_outdated_once_its_broker_has_run_on_another() -> None:
@@ -621,6 +623,29 @@ def test_a_rejoined_disk_is_outdated_once_its_broker_has_run_on_another() -> Non
     history = cluster.zookeeper.tree.get(znodes.log_dirs_path(3))[0]
     latest = znodes.decode_log_dirs("", history)["/data"].generation
     assert read_generation(old_disk, "/data")[0] < latest
+
+
+def interrupt_a_start_on_a_spare_disk(cluster: Cluster) -> PowerLossFileSystem:
+    """Kill broker 3 before ZooKeeper has the spare's generation, and return that disk."""
+    node = cluster.nodes[3]
+    original = node.fs
+    node.replace_disk()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DiskHistory, "_write", lambda _: asyncio.Future())
+        node.start()
+        cluster.wait(lambda: read_generation(node.fs, "/data")[0])
+        kill(cluster, 3)
+    spare, node.fs = node.fs, original
+    return spare
+
+
+@pytest.mark.parametrize("prepare", [after_rejoin, after_recovery_from_an_unnoticed_restore])
+def test_an_interrupted_start_on_a_spare_disk_changes_nothing(prepare) -> None:
+    cluster = prepare()
+    spare = interrupt_a_start_on_a_spare_disk(cluster)
+    start(cluster, *ALL)
+    assert strays(cluster, 3) == ["t-0"]
+    assert read_generation(spare, "/data")[0] < read_generation(cluster.nodes[3].fs, "/data")[0]
 
 
 def test_a_conflicting_log_stays_listed_when_another_of_its_partition_is_set_aside() -> None:

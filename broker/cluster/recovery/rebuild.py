@@ -47,7 +47,7 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import conflict_nodes
+from kavka.replication.stale_disks.conflicting_logs import conflict_nodes, forget_conflicts
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -221,7 +221,8 @@ class Recovery:
         counts = {id_: await rollback.stored_count(store, id_) for id_ in self._brokers}
         ahead = {each.broker_id for each in surveys if each.change_count > counts[each.broker_id]}
         plan = await self._rebuild(surveys, ahead)
-        await self._write_diverged(plan)
+        await write_nodes(store, [(znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
+        await self._write_diverged(plan)  # afterwards, or RECOVERED would supersede it
         for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
             await self._delete_tree(znodes.log_dirs_path(broker_id))
         nodes = [
@@ -233,7 +234,7 @@ class Recovery:
             )
             for each in surveys
         ]
-        await write_nodes(store, [*nodes, (znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
+        await write_nodes(store, nodes)
         await self._finish(cluster_id, plan)
 
     async def _rebuild(self, surveys: Sequence[Survey], ahead: Collection[int]) -> Plan:
@@ -405,8 +406,7 @@ class Recovery:
                     f"Broker {broker_id} has a conflicting log of {partition_of(copy)} that ends "
                     f"at offset {copy.end}. It will keep that log in a -stray directory."
                 )
-            await self._delete_tree(znodes.diverged_path(broker_id))
-            await self._delete_tree(znodes.diverged_times_path(broker_id))
+            await forget_conflicts(self._store, broker_id)
             if copies:
                 created_ms = {partition_of(copy): copy.created_ms for copy in copies}
                 await write_nodes(self._store, conflict_nodes(broker_id, created_ms))

@@ -18,7 +18,7 @@ from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import conflict_nodes
+from kavka.replication.stale_disks.conflicting_logs import conflict_nodes, forget_conflicts
 from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -42,6 +42,7 @@ async def rejoin_broker(
             if not await _keep_or_leave(store, copy):
                 replaced[partition_of(copy)] = copy.created_ms
         await notify_controller(store, [partition_of(copy) for copy in survey.copies])
+        await forget_conflicts(store, broker_id)
         await write_nodes(store, conflict_nodes(broker_id, replaced))
         count = znodes.encode_change_count(survey.cluster_id, survey.change_count)
         await write_nodes(store, [(znodes.change_count_path(broker_id), count)])
