@@ -5,14 +5,14 @@ hand out the same leader epochs. The command therefore lists the logs, and the b
 aside at its next start.
 
 That start may lack a log's disk, which is not mounted or was replaced. A second znode therefore has
-the logs' creation times, which tell them from the copies that the broker makes meanwhile. A log
-stays in it until it is found, or until a command runs again. Starts never delete that znode,
-because ``disk_history.py`` takes the time of a rejoin from it.
+the logs' fingerprints. A log stays in it until it is found, or until a command runs again. Starts
+never delete that znode, because ``disk_history.py`` takes the time of a rejoin from it.
 """
 
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
+from typing import NamedTuple
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -24,77 +24,88 @@ from kavka.storage.directories.meta import LogDirectoryError
 from kavka.storage.log.topic_id import creation_time_ms
 from kavka.storage.manager import LogManager
 
-CreationTimes = Mapping[TopicPartition, int]
+
+class Fingerprint(NamedTuple):
+    """The facts that tell a conflicting log from all other logs of its partition."""
+
+    created_ms: int  # differs in the copy that the broker makes meanwhile; 0 if it is unknown
+    end: int  # differs if an older release has gone on writing to the log
+
+
+Fingerprints = Mapping[TopicPartition, Fingerprint]
 
 
 async def forget_conflicts(store: MetadataStore, broker_id: int) -> None:
     """Delete what an earlier command has listed. Raises StoreError."""
-    for path in znodes.diverged_path(broker_id), znodes.diverged_times_path(broker_id):
+    for path in znodes.diverged_path(broker_id), znodes.fingerprints_path(broker_id):
         with suppress(NoNode):
             await store.delete(path)
 
 
-def conflict_nodes(broker_id: int, created_ms: CreationTimes) -> list[tuple[str, bytes]]:
-    """Return the znodes to create after ``forget_conflicts``. A time of 0 is unknown."""
-    known = {tp: ms for tp, ms in created_ms.items() if ms}
+def conflict_nodes(broker_id: int, conflicts: Fingerprints) -> list[tuple[str, bytes]]:
+    """Return the znodes to create after ``forget_conflicts``."""
+    known = {tp: each for tp, each in conflicts.items() if each.created_ms}
     return [
         (znodes.DIVERGED, b""),
-        (znodes.diverged_times_path(broker_id), _encode_times(known)),
-        (znodes.diverged_path(broker_id), znodes.encode_partitions(created_ms)),
+        (znodes.fingerprints_path(broker_id), _encode(known)),
+        (znodes.diverged_path(broker_id), znodes.encode_partitions(conflicts)),
     ]
 
 
-def _encode_times(created_ms: CreationTimes) -> bytes:
-    topics: dict[str, dict[int, int]] = {}
-    for tp, ms in created_ms.items():
-        topics.setdefault(tp.topic, {})[tp.partition] = ms
+def _encode(fingerprints: Fingerprints) -> bytes:
+    topics: dict[str, dict[int, Fingerprint]] = {}
+    for tp, each in fingerprints.items():
+        topics.setdefault(tp.topic, {})[tp.partition] = each
     return znodes.dump_body({"version": 1, "topics": topics})
 
 
-def _decode_times(path: str, data: bytes) -> CreationTimes:
+def _decode(path: str, data: bytes) -> Fingerprints:
     try:
         return {
-            TopicPartition(topic, int(index)): int(ms)
+            TopicPartition(topic, int(index)): Fingerprint(*map(int, each))
             for topic, partitions in znodes.load_body(path, data)["topics"].items()
-            for index, ms in partitions.items()
+            for index, each in partitions.items()
         }
     except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise BadNode(f"{path} does not list creation times: {error!r}") from None
+        raise BadNode(f"{path} does not describe logs: {error!r}") from None
 
 
 async def set_aside_conflicting(store: MetadataStore, broker_id: int, logs: LogManager) -> None:
     """Set a starting broker's listed logs aside. Raises StoreError and LogDirectoryError."""
-    list_path, times_path = znodes.diverged_path(broker_id), znodes.diverged_times_path(broker_id)
+    list_path = znodes.diverged_path(broker_id)
     listed: list[TopicPartition] | None = None
     with suppress(NoNode):
         listed = znodes.decode_partitions(list_path, (await store.get(list_path))[0])
-    created_ms = await _read_times(store, times_path)
-    found = {tp for tp, ms in created_ms.items() if _creation_time(logs, tp) == ms}
+    fingerprints = await _stored_fingerprints(store, broker_id)
+    found = {tp for tp, each in fingerprints.items() if _fingerprint_of(logs, tp) == each}
     if listed is None and not found:
         return
     await _set_aside(logs, sorted(found.union(listed or ())))
     if found:
-        absent = {tp: ms for tp, ms in created_ms.items() if tp not in found}
-        await store.set(times_path, _encode_times(absent))
+        absent = {tp: each for tp, each in fingerprints.items() if tp not in found}
+        await store.set(znodes.fingerprints_path(broker_id), _encode(absent))
     with suppress(NoNode):  # an earlier start has deleted it, or the response was lost
         await store.delete(list_path)
 
 
-async def _read_times(store: MetadataStore, path: str) -> CreationTimes:
-    """Return the creation times, unless an older release has since made a recovery."""
+async def _stored_fingerprints(store: MetadataStore, broker_id: int) -> Fingerprints:
+    """Return the fingerprints, unless an older release has since made a recovery."""
+    path = znodes.fingerprints_path(broker_id)
     try:
         data, stat = await store.get(path)
     except NoNode:
         return {}
     recovered = await store.exists(znodes.RECOVERED)
     is_superseded = recovered is not None and recovered.mzxid > stat.czxid
-    return {} if is_superseded else _decode_times(path, data)
+    return {} if is_superseded else _decode(path, data)
 
 
-def _creation_time(logs: LogManager, tp: TopicPartition) -> int | None:
+def _fingerprint_of(logs: LogManager, tp: TopicPartition) -> Fingerprint | None:
     found = logs.get(tp)
+    if found is None:
+        return None
     try:
-        return None if found is None else creation_time_ms(found.fs, found.directory)
+        return Fingerprint(creation_time_ms(found.fs, found.directory), found.log_end_offset)
     except OSError as error:
         raise LogDirectoryError(f"cannot tell whether the log of {tp} conflicts: {error}") from None
 

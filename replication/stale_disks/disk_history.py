@@ -182,7 +182,7 @@ class DiskHistory:
     async def _generation_of_recovery(self) -> int:
         """Return the generation that stands for the last recovery or rejoin, or else 0."""
         recovered = await self._store.exists(znodes.RECOVERED)
-        conflicts = await self._store.exists(znodes.diverged_times_path(self._broker_id))
+        conflicts = await self._store.exists(znodes.fingerprints_path(self._broker_id))
         time_ms = max(
             0 if recovered is None else recovered.mtime_ms,
             0 if conflicts is None else conflicts.ctime_ms,  # starts change the other time

@@ -15,6 +15,7 @@ from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.channels import LocalChannel
 from kavka.replication.partitions.partition import Partition
+from kavka.replication.stale_disks import conflicting_logs
 from kavka.replication.stale_disks.disk_history import DiskHistory
 from kavka.replication.store.base import Create, Delete, SetData
 from kavka.replication.znodes import TopicNode
@@ -602,16 +603,34 @@ def test_a_conflicting_log_is_set_aside_when_its_disk_returns(prepare) -> None:
     start(cluster, *ALL)
     cluster.wait(lambda: cluster.isr() == set(ALL))
     assert (values(cluster, 3), strays(cluster, 3)) == (values(cluster, 1), ["t-0"])
-    assert b'"t"' not in cluster.zookeeper.tree.get(znodes.diverged_times_path(3))[0]
+    assert b'"t"' not in cluster.zookeeper.tree.get(znodes.fingerprints_path(3))[0]
 
 
 def test_a_log_that_an_older_release_has_chosen_since_stays_in_use() -> None:
     cluster = after_recovery_from_an_unnoticed_restore()
-    # Its recovery replaces the list, and does not know the creation times.
+    # Its recovery replaces the list, and does not know the fingerprints.
     cluster.zookeeper.tree.delete(Delete(znodes.diverged_path(3)))
     write_znode(cluster, znodes.RECOVERED, znodes.encode_brokers(ALL))
     start(cluster, 3)
     assert strays(cluster, 3) == []
+
+
+def test_a_listed_log_that_an_older_release_has_written_to_stays_in_use(monkeypatch) -> None:
+    async def no_fingerprints(*_):
+        return {}
+
+    cluster = after_rejoin()
+    cluster.zookeeper.tree.delete(Delete(znodes.diverged_path(3)))  # by a start on another disk
+    with monkeypatch.context() as older_release:
+        older_release.setattr(conflicting_logs, "_stored_fingerprints", no_fingerprints)
+        start(cluster, *ALL)
+    cluster.wait(lambda: cluster.isr() == set(ALL))
+    stop(cluster, 1, 2)
+    assert cluster.produce(b"acknowledged", to=3) is ErrorCode.NONE
+    stop(cluster, 3)
+    start(cluster, 3)
+    assert strays(cluster, 3) == []
+    assert values(cluster, 3)[-1] == b"acknowledged"
 
 
 def test_a_rejoined_disk_is_outdated_once_its_broker_has_run_on_another() -> None:

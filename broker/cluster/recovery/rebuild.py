@@ -408,8 +408,8 @@ class Recovery:
                 )
             await forget_conflicts(self._store, broker_id)
             if copies:
-                created_ms = {partition_of(copy): copy.created_ms for copy in copies}
-                await write_nodes(self._store, conflict_nodes(broker_id, created_ms))
+                conflicts = {partition_of(copy): copy.fingerprint for copy in copies}
+                await write_nodes(self._store, conflict_nodes(broker_id, conflicts))
 
     async def _skip_used_ids(self, surveys: Sequence[Survey]) -> None:
         """Move the counters of producer ids and broker ids past all ids that may be in use.

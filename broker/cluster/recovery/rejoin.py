@@ -18,7 +18,11 @@ from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import znodes
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import conflict_nodes, forget_conflicts
+from kavka.replication.stale_disks.conflicting_logs import (
+    Fingerprint,
+    conflict_nodes,
+    forget_conflicts,
+)
 from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -37,10 +41,10 @@ async def rejoin_broker(
     async with surveyed(config, world, open_store) as (survey, session):
         store, broker_id = SessionRetryingStore(session), survey.broker_id
         await _require_kept_out(store, survey)
-        replaced: dict[TopicPartition, int] = {}
+        replaced: dict[TopicPartition, Fingerprint] = {}
         for copy in survey.copies:
             if not await _keep_or_leave(store, copy):
-                replaced[partition_of(copy)] = copy.created_ms
+                replaced[partition_of(copy)] = copy.fingerprint
         await notify_controller(store, [partition_of(copy) for copy in survey.copies])
         await forget_conflicts(store, broker_id)
         await write_nodes(store, conflict_nodes(broker_id, replaced))

@@ -16,6 +16,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.protocol.records.batch import read_header
 from kavka.replication import znodes
 from kavka.replication.controller.producer_ids import highest_trusted_id
+from kavka.replication.stale_disks.conflicting_logs import Fingerprint
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPoolFactory
 from kavka.storage.directories.meta import LogDirectoryError
@@ -54,6 +55,10 @@ class Copy(NamedTuple):
     latest_epoch: int  # may have no records
     epochs: tuple[Epoch, ...]
     was_compacted: bool = False  # at some time; surveys up to 0.10.0 do not say
+
+    @property
+    def fingerprint(self) -> Fingerprint:
+        return Fingerprint(self.created_ms, self.end)
 
 
 class Survey(NamedTuple):
