@@ -26,10 +26,12 @@ from kavka.storage.manager import LogManager
 
 
 class Fingerprint(NamedTuple):
-    """The facts that tell a conflicting log from all other logs of its partition."""
+    """The facts by which a conflicting log is recognised when its disk returns."""
 
     created_ms: int  # differs in the copy that the broker makes meanwhile; 0 if it is unknown
-    end: int  # differs if an older release has gone on writing to the log
+    # These differ if an older release has gone on writing to the log:
+    end: int
+    latest_epoch: int
 
 
 Fingerprints = Mapping[TopicPartition, Fingerprint]
@@ -77,10 +79,15 @@ async def set_aside_conflicting(store: MetadataStore, broker_id: int, logs: LogM
     with suppress(NoNode):
         listed = znodes.decode_partitions(list_path, (await store.get(list_path))[0])
     fingerprints = await _stored_fingerprints(store, broker_id)
-    found = {tp for tp, each in fingerprints.items() if _fingerprint_of(logs, tp) == each}
+    found = {
+        tp: current
+        for tp, stored in fingerprints.items()
+        if (current := _fingerprint_of(logs, tp)) and current.created_ms == stored.created_ms
+    }
     if listed is None and not found:
         return
-    await _set_aside(logs, sorted(found.union(listed or ())))
+    unchanged = {tp for tp, current in found.items() if current == fingerprints[tp]}
+    await _set_aside(logs, sorted(unchanged.union(listed or ())))
     if found:
         absent = {tp: each for tp, each in fingerprints.items() if tp not in found}
         await store.set(znodes.fingerprints_path(broker_id), _encode(absent))
@@ -105,9 +112,10 @@ def _fingerprint_of(logs: LogManager, tp: TopicPartition) -> Fingerprint | None:
     if found is None:
         return None
     try:
-        return Fingerprint(creation_time_ms(found.fs, found.directory), found.log_end_offset)
+        created_ms = creation_time_ms(found.fs, found.directory)
     except OSError as error:
         raise LogDirectoryError(f"cannot tell whether the log of {tp} conflicts: {error}") from None
+    return Fingerprint(created_ms, found.log_end_offset, found.leader_epochs.latest_epoch)
 
 
 async def _set_aside(logs: LogManager, partitions: list[TopicPartition]) -> None:

@@ -619,7 +619,7 @@ def test_a_listed_log_that_an_older_release_has_written_to_stays_in_use(monkeypa
     async def no_fingerprints(*_):
         return {}
 
-    cluster = after_rejoin()
+    cluster = after_recovery_from_an_unnoticed_restore()
     cluster.zookeeper.tree.delete(Delete(znodes.diverged_path(3)))  # by a start on another disk
     with monkeypatch.context() as older_release:
         older_release.setattr(conflicting_logs, "_stored_fingerprints", no_fingerprints)
@@ -631,6 +631,7 @@ def test_a_listed_log_that_an_older_release_has_written_to_stays_in_use(monkeypa
     start(cluster, 3)
     assert strays(cluster, 3) == []
     assert values(cluster, 3)[-1] == b"acknowledged"
+    assert b'"t"' not in cluster.zookeeper.tree.get(znodes.fingerprints_path(3))[0]
 
 
 def test_a_rejoined_disk_is_outdated_once_its_broker_has_run_on_another() -> None:

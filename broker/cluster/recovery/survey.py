@@ -58,7 +58,7 @@ class Copy(NamedTuple):
 
     @property
     def fingerprint(self) -> Fingerprint:
-        return Fingerprint(self.created_ms, self.end)
+        return Fingerprint(self.created_ms, self.end, self.latest_epoch)
 
 
 class Survey(NamedTuple):
