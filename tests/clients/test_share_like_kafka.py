@@ -142,7 +142,11 @@ def test_java_share_consumer(servers, scenario):
         command = java.own_command("ShareScenarios", server.bootstrap, scenario)
         done = subprocess.run(command, capture_output=True, text=True, timeout=300)
         assert done.returncode == 0, done.stdout + done.stderr
-        return java.lines(done.stdout)
+        *steps, lag = java.lines(done.stdout)
+        if scenario == "poisonBatch":
+            # On Kafka, a fetch can overtake a release, and get the later records first.
+            steps.sort()
+        return [*steps, lag]
 
     assert same_on_both(servers, run, parallel=True)[-1] == "lag 0"
 
