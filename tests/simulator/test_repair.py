@@ -3,13 +3,13 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.records.batch import Record
+from kavka.protocol.records.batch import Record, build_batch, read_header
 from kavka.protocol.records.legacy import build_message_set
 from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.compacted_steps import TRANSACTION, append, await_copies
+from tests.simulator.compacted_steps import TRANSACTION, append, await_copies, spoil
 from tests.simulator.steps import kill, pass_time, start, state
 from tests.support.logs import read_values
 from tests.support.scale import others_long
@@ -297,6 +297,37 @@ def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_
     log = cluster.log(2)
     assert log.last_stable_offset == log.log_end_offset == 93
     assert set(read_values(log)) >= set(range(deleted_to, 93))
+
+
+def test_a_producer_continues_when_its_unrepaired_last_batch_is_deleted():
+    def identity(producer_id, sequence):
+        return {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence}
+
+    def write(producer_id, sequence, value=b"value"):
+        append(cluster, (b"key", value), **identity(producer_id, sequence))
+
+    def header(producer_id, sequence):
+        records = [Record(0, 0, b"key", b"value")]
+        return read_header(build_batch(records, base_offset=0, **identity(producer_id, sequence)))
+
+    cluster = Cluster(log_retention_ms="-1", log_retention_check_interval_ms="500")
+    cluster.age_ms = 0
+    kill(cluster, 2, 3)
+    write(7, 0)
+    write(7, 1, b"<damaged>")
+    write(8, 0)
+    pass_time(cluster, 6)
+    kill(cluster, 1)
+    spoil(cluster, 1, b"<damaged>")
+    start(cluster, 1)
+    log, loop = cluster.log(1), cluster.nodes[1].process.loop
+    assert log.producers.get(7).last_sequence == 0
+
+    loop.call_soon(cluster.nodes[1].partition(TP).delete_records_before, 3)
+    cluster.wait(lambda: not log.is_damaged, 60)
+    assert cluster.log(1) is log
+    assert log.producers.check(header(7, 2)) is None
+    assert log.producers.check(header(8, 0)).first_offset == 2  # a retry is still recognised
 
 
 def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
