@@ -166,7 +166,7 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
     if damage:
         forget_deleted_damage(log)
     if unreplayed := [each.base_offset for each in damage if each.unreplayed_from >= 0]:
-        log.producers.remove_idle_before(max(unreplayed))
+        log.producers.unseen_at = max(unreplayed)
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
     deletions[-1].add(set_old_snapshots_aside(log, reach))
     if log.on_flush_due is not None:  # the leader epochs must show that this was no loss

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import Record, build_batch, read_header
 from kavka.protocol.records.legacy import build_message_set
 from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
@@ -306,16 +306,20 @@ def test_a_producer_continues_when_its_unrepaired_last_batch_is_deleted():
     def write(producer_id, sequence, value=b"value"):
         append(cluster, (b"key", value), **identity(producer_id, sequence))
 
-    def header(producer_id, sequence):
+    def offset_of(producer_id, sequence):
+        """Append a batch as a client's, whose sequence is checked."""
         records = [Record(0, 0, b"key", b"value")]
-        return read_header(build_batch(records, base_offset=0, **identity(producer_id, sequence)))
+        batch = bytearray(build_batch(records, base_offset=0, **identity(producer_id, sequence)))
+        epoch = cluster.nodes[1].partition(TP).leader_epoch
+        return log.append_as_leader([(read_header(batch), memoryview(batch))], epoch).first_offset
 
     cluster = Cluster(log_retention_ms="-1", log_retention_check_interval_ms="500")
     cluster.age_ms = 0
     kill(cluster, 2, 3)
     write(7, 0)
-    write(7, 1, b"<damaged>")
     write(8, 0)
+    write(7, 1, b"<damaged>")
+    write(9, 0)
     pass_time(cluster, 6)
     kill(cluster, 1)
     spoil(cluster, 1, b"<damaged>")
@@ -323,11 +327,14 @@ def test_a_producer_continues_when_its_unrepaired_last_batch_is_deleted():
     log, loop = cluster.log(1), cluster.nodes[1].process.loop
     assert log.producers.get(7).last_sequence == 0
 
-    loop.call_soon(cluster.nodes[1].partition(TP).delete_records_before, 3)
+    loop.call_soon(cluster.nodes[1].partition(TP).delete_records_before, 4)
     cluster.wait(lambda: not log.is_damaged, 60)
     assert cluster.log(1) is log
-    assert log.producers.check(header(7, 2)) is None
-    assert log.producers.check(header(8, 0)).first_offset == 2  # a retry is still recognised
+    assert offset_of(7, 2) == 4
+    assert offset_of(8, 0) == 1  # a retry is still recognised
+    for producer_id in 7, 9:  # both have been seen since the damage
+        with pytest.raises(KafkaError, match="last accepted sequence"):
+            offset_of(producer_id, 5)
 
 
 def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
