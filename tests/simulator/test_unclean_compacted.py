@@ -23,6 +23,7 @@ from tests.simulator.compacted_steps import (
     KEYS,
     TRANSACTION,
     append,
+    await_copies,
     churn,
     compacted,
     configure,
@@ -494,6 +495,7 @@ def test_a_truncated_commit_marker_matters_only_if_compaction_relied_on_it(
     append(cluster, (b"price", SUPERSEDED), (b"padding", bytes(2500)))
     append(cluster, (b"price", b"new"), base_sequence=0, **TRANSACTION)
     if is_compacted:
+        await_copies(cluster)
         follower.process.loop.call_soon(cluster.log(2).roll)
     append(cluster, (b"paid", ACKNOWLEDGED))
     leave_behind(cluster, 3)
