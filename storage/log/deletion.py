@@ -146,7 +146,7 @@ def _bounds(log: Log) -> LogBounds:
 def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
     unsynced_names = prepare_deletion(log, len(reasons))
     deletions: list[SegmentDeletion] = []
-    damage = [found for each in log.segments[: len(reasons)] for found in each.damage]
+    had_damage = any(each.damage for each in log.segments[: len(reasons)])
     with log.health.during("delete a segment of"):
         log.unsynced.complete_segments(log.segments[len(reasons)].base_offset)
         if unsynced_names:
@@ -163,10 +163,8 @@ def _delete(log: Log, reasons: Sequence[str]) -> list[SegmentDeletion]:
                 reason,
             )
     log.start_at_first_segment()
-    if damage:
+    if had_damage:
         forget_deleted_damage(log)
-    if unreplayed := [each.base_offset for each in damage if each.unreplayed_from >= 0]:
-        log.producers.unseen_at = max(unreplayed)
     reach = log.segments[min(_SNAPSHOTS_AT_ONCE, len(log.segments) - 1)].base_offset
     deletions[-1].add(set_old_snapshots_aside(log, reach))
     if log.on_flush_due is not None:  # the leader epochs must show that this was no loss

@@ -323,8 +323,6 @@ class Log:
             named = [(named_header(header), view) for header, view in batches]
             if origin is AppendOrigin.CLIENT and (compacted_to := self.compacted_to):
                 producers.remove_if_outdated(first_header, compacted_to, expiry_time_ms(self.clock))
-            if origin is AppendOrigin.CLIENT and producers.unseen_at:
-                producers.remove_if_unseen(first_header)
             duplicate = check_producers(producers, named, origin)
             if duplicate is not None:
                 return AppendInfo.of_duplicate(duplicate, self.log_start_offset)

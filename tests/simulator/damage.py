@@ -63,6 +63,15 @@ def overwrite(file: Inode, position: int, data: bytes) -> None:
         file.disk = file.disk[:position] + data + file.disk[end:]
 
 
+def _is_its_producers_last(node: Node, tp: TopicPartition, batch: BatchPosition) -> bool:
+    producer_id = batch.header.producer_id
+    return producer_id >= 0 and not any(
+        each.header.producer_id == producer_id and each.base_offset > batch.base_offset
+        for file in segment_files(node, tp)
+        for each in batches_in(file)
+    )
+
+
 class Damager:
     """Damages records of earlier schedules on one broker, at random moments of a schedule."""
 
@@ -104,6 +113,9 @@ class Damager:
         if not old:
             return
         file, batch = rng.choice(old[-rng.choice((3, 20, len(old))) :])
+        # If it is deleted unrepaired, its producer needs a new epoch, which ours never take.
+        if self.simulation.plan.trimmed and _is_its_producers_last(node, tp, batch):
+            return
         # No CRC covers an offset or a leader epoch. Only a batch's neighbours can contradict them.
         is_inner = (file, batch) != old[-1] and not tp.topic.startswith("__")
         byte = rng.choice([*range(0 if is_inner else 8, 12), *range(16, batch.size)])

@@ -299,17 +299,19 @@ def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_
     assert set(read_values(log)) >= set(range(deleted_to, 93))
 
 
-def test_a_producer_continues_when_its_unrepaired_last_batch_is_deleted():
-    def identity(producer_id, sequence):
-        return {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence}
+def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted():
+    """Nothing shows whose batch it was, and a gap may also mean that a batch has been overtaken."""
+
+    def identity(producer_id, sequence, epoch=0):
+        return {"producer_id": producer_id, "producer_epoch": epoch, "base_sequence": sequence}
 
     def write(producer_id, sequence, value=b"value"):
         append(cluster, (b"key", value), **identity(producer_id, sequence))
 
-    def offset_of(producer_id, sequence):
+    def offset_of(*who):
         """Append a batch as a client's, whose sequence is checked."""
         records = [Record(0, 0, b"key", b"value")]
-        batch = bytearray(build_batch(records, base_offset=0, **identity(producer_id, sequence)))
+        batch = bytearray(build_batch(records, base_offset=0, **identity(*who)))
         epoch = cluster.nodes[1].partition(TP).leader_epoch
         return log.append_as_leader([(read_header(batch), memoryview(batch))], epoch).first_offset
 
@@ -330,11 +332,11 @@ def test_a_producer_continues_when_its_unrepaired_last_batch_is_deleted():
     loop.call_soon(cluster.nodes[1].partition(TP).delete_records_before, 4)
     cluster.wait(lambda: not log.is_damaged, 60)
     assert cluster.log(1) is log
-    assert offset_of(7, 2) == 4
+    with pytest.raises(KafkaError, match="last accepted sequence was 0"):
+        offset_of(7, 2)
+    assert offset_of(7, 0, 1) == 4
     assert offset_of(8, 0) == 1  # a retry is still recognised
-    for producer_id in 7, 9:  # both have been seen since the damage
-        with pytest.raises(KafkaError, match="last accepted sequence"):
-            offset_of(producer_id, 5)
+    assert offset_of(9, 1) == 5
 
 
 def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
