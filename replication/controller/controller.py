@@ -452,7 +452,8 @@ class Controller:
             validate_only=validate_only,
             permit=permit,
         )
-        outcomes = await _write_outcomes(extending, [topic.topic for topic in topics], timeout_ms)
+        names = [topic.topic for topic in topics]
+        outcomes = await self._change_topics(extending, names, timeout_ms)
         if validate_only:
             return outcomes
         done = {
@@ -463,6 +464,25 @@ class Controller:
         await self._wait_for_leaders(done, self._time_left(began, timeout_ms))
         for name, partitions in done.items():
             outcomes[name] = self._timeout_error(name, partitions, timeout_ms)
+        return outcomes
+
+    async def _change_topics(
+        self,
+        writing: Coroutine[Any, Any, dict[str, Outcome]],
+        names: Sequence[str],
+        timeout_ms: int,
+    ) -> dict[str, Outcome]:
+        """Work like ``_write_outcomes``, for topics that must exist.
+
+        A controller that turns out to be deposed may not know the topics that its successor has
+        created. It gives NOT_CONTROLLER for an unknown topic, so that the client asks again.
+        """
+        was_active, losses = self.active, self._losses
+        outcomes = await _write_outcomes(writing, names, timeout_ms)
+        if was_active and self._losses != losses:
+            for name, error in outcomes.items():
+                if error is not None and error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                    outcomes[name] = _not_controller()
         return outcomes
 
     def _time_left(self, began: float, timeout_ms: int) -> float:
@@ -494,7 +514,7 @@ class Controller:
         began = self._clock.monotonic()
         ids = {name: self._metadata.topic_id(name) for name in names}
         marking = self._admin.mark_for_deletion(names, self._metadata.topics)
-        outcomes = await _write_outcomes(marking, names, timeout_ms)
+        outcomes = await self._change_topics(marking, names, timeout_ms)
         marked = [name for name in names if outcomes[name] is None]
         await self._event_done.until(
             lambda: all(self._is_gone(name, ids[name]) for name in marked),

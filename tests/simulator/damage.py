@@ -114,7 +114,8 @@ class Damager:
             return
         file, batch = rng.choice(old[-rng.choice((3, 20, len(old))) :])
         # If it is deleted unrepaired, its producer needs a new epoch, which ours never take.
-        if self.simulation.plan.trimmed and _is_its_producers_last(node, tp, batch):
+        is_trimmed = self.simulation.plan.trimmed and tp == self.simulation.tps[0]
+        if is_trimmed and _is_its_producers_last(node, tp, batch):
             return
         # No CRC covers an offset or a leader epoch. Only a batch's neighbours can contradict them.
         is_inner = (file, batch) != old[-1] and not tp.topic.startswith("__")

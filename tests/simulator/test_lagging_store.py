@@ -200,6 +200,9 @@ CASES = {
     "add another partition": Case(
         [w.create_topic()], [w.add_partition(2)], w.add_partition(3), w.assignment, ["BD"] * 3
     ),
+    "add a partition to a new topic": Case(
+        [], [w.create_topic()], w.add_partition(2), w.assignment, ["BD"] * 2
+    ),
     "move back": Case([w.create_topic()], [w.move("DB")], w.move("BD"), w.assignment, ["BD"]),
     "elect a new first replica": Case([w.create_topic()], [w.move("DB")], w.elect, w.leader, "D"),
 }
