@@ -158,6 +158,8 @@ class TransactionVerifier:
         name = partition.topic_partition
         code = self._coordinator.verify(transactional_id, identity, (name,))[name]
         if code is ErrorCode.NOT_COORDINATOR:
+            if self._send_to_broker is None:
+                return ErrorCode.COORDINATOR_NOT_AVAILABLE
             return None if self._verifies_remotely else ErrorCode.NONE
         if self._is_coordinator_replaced(transactional_id, identity, partition):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -290,8 +292,9 @@ class TransactionVerifier:
         add: bool,
         sync: bool,
     ) -> VerificationResults:
-        skips_verification = self._has_fixed_protocol and not add
-        if self._send_to_broker is None or skips_verification:
+        if self._send_to_broker is None:  # the transaction state topic is missing or offline
+            return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        if self._has_fixed_protocol and not add:
             return dict.fromkeys(partitions, ErrorCode.NONE)
         index = self._coordinator.partition_of(transactional_id)
         state = self._metadata.partition(TRANSACTION_STATE_TOPIC, index)
