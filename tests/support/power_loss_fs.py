@@ -31,12 +31,14 @@ import mmap
 import os
 import random
 import socket
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from kavka.storage.fs import PAGE_SIZE, Buffer, DiskSpace, File, FileStat, FileSystem
 
 _MAPPED: Final = 1 << 26  # cache size of a mapped file; untouched pages cost nothing
+_WRITE_BACK = threading.RLock()  # at shutdown, several threads sync the same volume
 _UNLIMITED: Final = 1 << 50
 
 
@@ -389,10 +391,12 @@ class PowerLossFileSystem(FileSystem):
         """Write a file's dirty pages, or fail to with the error ``code``."""
         if not code:
             inode.sync()
-        elif inode.dirty_pages():
-            inode.fail_write_back(code)
-            self._errors.add(code)
-            self.on_failed_write_back()
+            return
+        with _WRITE_BACK:
+            if inode.dirty_pages():
+                inode.fail_write_back(code)
+                self._errors.add(code)
+                self.on_failed_write_back()
 
     def _keeps(self, rng: random.Random, ordered: bool) -> Callable[[Change], bool]:
         directories = [*self._directories(self.root)]
