@@ -183,6 +183,7 @@ def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch
     epoch = state(cluster).leader_epoch
     new = second_process(cluster)
     cluster.wait(lambda: new.is_ready and cluster.isr() == ALL)
+    pass_time(cluster, 6)  # until the high watermark is checkpointed
     stop_copying(new)
     leader = cluster.nodes[1]
     others = cluster.nodes[3].process.loop, new.process.loop
@@ -202,8 +203,7 @@ def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch
     leader.process.loop.call_soon(leader.process.store.create, "/stuck")  # all reads wait behind it
     resume_without_zookeeper(cluster)
     assert cluster.produce(b"not on the replacement") is ErrorCode.REQUEST_TIMED_OUT
-    # It is lower if the leader was killed before its checkpoint.
-    assert cluster.log(1).high_watermark <= new.log(TP).log_end_offset
+    assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
 
 
 def test_its_fetches_are_rejected_once_the_leader_has_read_the_new_number(caplog):
