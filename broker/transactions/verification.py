@@ -159,7 +159,7 @@ class TransactionVerifier:
         code = self._coordinator.verify(transactional_id, identity, (name,))[name]
         if code is ErrorCode.NOT_COORDINATOR:
             if self._send_to_broker is None:
-                return ErrorCode.COORDINATOR_NOT_AVAILABLE
+                return self._standalone_error()
             return None if self._verifies_remotely else ErrorCode.NONE
         if self._is_coordinator_replaced(transactional_id, identity, partition):
             return ErrorCode.COORDINATOR_NOT_AVAILABLE
@@ -208,6 +208,17 @@ class TransactionVerifier:
                 return found
             found |= await self._query_with_retries(transactional_id, identity, unknown, add, sync)
             verified_at |= unknown
+
+    def _standalone_error(self) -> ErrorCode:
+        """Return the error of a standalone broker that is not a transaction's coordinator.
+
+        Without the transaction state topic, the producer has outlived the broker's data, as after
+        a restore or a fixture's reset. It gets the error that a new coordinator would give it,
+        because it would otherwise retry until its delivery timeout.
+        """
+        if TRANSACTION_STATE_TOPIC in self._metadata.topics:  # the partition is offline
+            return ErrorCode.COORDINATOR_NOT_AVAILABLE
+        return ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
     def _is_coordinator_replaced(
         self, transactional_id: str, identity: "ProducerIdentity", partition: "Partition"
@@ -292,8 +303,8 @@ class TransactionVerifier:
         add: bool,
         sync: bool,
     ) -> VerificationResults:
-        if self._send_to_broker is None:  # the transaction state topic is missing or offline
-            return dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        if self._send_to_broker is None:
+            return dict.fromkeys(partitions, self._standalone_error())
         if self._has_fixed_protocol and not add:
             return dict.fromkeys(partitions, ErrorCode.NONE)
         index = self._coordinator.partition_of(transactional_id)
