@@ -339,6 +339,38 @@ def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted(
     assert offset_of(9, 1) == 5
 
 
+def test_the_successor_of_a_producers_damaged_last_batch_is_accepted_after_the_repair():
+    def send_successor():
+        records = [Record(0, 0, b"key", b"successor")]
+        identity = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 2}
+        batch = bytearray(build_batch(records, base_offset=0, **identity))
+        batches = [(read_header(batch), memoryview(batch))]
+        return cluster.nodes[1].partition(TP).append_as_leader(batches, acks=1)
+
+    cluster = Cluster(log_retention_ms="-1")
+    cluster.age_ms = 0
+    for producer_id, sequence, value in (7, 0, b"first"), (7, 1, b"<damaged>"), (9, 0, b"last"):
+        identity = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence}
+        append(cluster, (b"key", value), **identity)
+    pass_time(cluster, 6)
+    kill(cluster, 2, 3)
+    pass_time(cluster, 3)
+    kill(cluster, 1)
+    spoil(cluster, 1, b"<damaged>")
+    start(cluster, 1)
+
+    for code in ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
+        with pytest.raises(KafkaError) as refusal:
+            send_successor()
+        assert refusal.value.code is code
+        pass_time(cluster, 30)  # the repair gives up waiting for a replica
+
+    start(cluster, 2, 3)
+    cluster.wait(lambda: not cluster.log(1).is_damaged, 120)
+    cluster.nodes[1].process.loop.call_soon(send_successor)
+    cluster.wait(lambda: cluster.log(1).producers.get(7).last_sequence == 2)
+
+
 def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
     cluster = rebuilding_lost_marker()
     damaged = cluster.log(2)
