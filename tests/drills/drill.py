@@ -140,6 +140,9 @@ class Drill:
         self._await_full_isrs()
         self.note("all ISRs are full")
         self.await_service()
+        for server in self.zookeepers:
+            # One that was cut off rejoins only at TCP's next retransmission, up to 120 s later.
+            wait_for("ZooKeeper to serve", server.mode, 60)
         self.await_doctor()
 
     def create_topic(self, name: str) -> None:
