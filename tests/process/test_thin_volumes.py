@@ -97,6 +97,12 @@ class Writer:
         assert len(values) == len(self.acknowledged)
 
 
+def make_writable(volume):
+    """Mount btrfs again if the failure has hit one of its commits, which leaves it read-only."""
+    if volume.name == "btrfs" and os.statvfs(volume).f_flag & os.ST_RDONLY:
+        drop_cache(volume)
+
+
 @pytest.fixture
 def broker(volume, tmp_path):
     broker = BrokerProcess(volume / "data")
@@ -116,6 +122,7 @@ def test_a_standalone_broker_keeps_what_it_acknowledges_after_a_failure(broker, 
     with pool_exhausted(volume):
         writer.send_until_offline(broker)
         assert broker.stop() == 1
+    make_writable(volume)
     broker.start()
     writer.finish()
     assert broker.stop() == 0
@@ -140,6 +147,7 @@ def test_each_replica_keeps_what_was_acknowledged_after_a_failure(volume, tmp_pa
         with pool_exhausted(volume):
             writer.send_until_offline(cluster[1])
             cluster[1].stop()
+        make_writable(volume)
         cluster[1].start()
         cluster.wait_for_isr("t", 3)
         writer.finish()
