@@ -121,12 +121,11 @@ class Cluster:
         return ErrorCode(self.run(self.send(*values, **how)))
 
     async def send(
-        self, *values: bytes, tp: TopicPartition = TP, acks: int = -1, to: int = 1
+        self, *values: bytes, tp: TopicPartition = TP, acks: int = -1, to: int = 1, **producer: int
     ) -> int:
         link = await self.network.connect(to, 10.0)
-        batch = build_batch(
-            [Record(index, 1, None, value) for index, value in enumerate(values)], base_offset=0
-        )
+        records = [Record(index, 1, None, value) for index, value in enumerate(values)]
+        batch = build_batch(records, base_offset=0, **producer)
         response = await link.send(
             ProduceRequest(
                 acks=acks,

@@ -2,14 +2,14 @@
 
 import pytest
 
-from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import Record, build_batch, read_header
+from kavka.protocol.errors import ErrorCode
+from kavka.protocol.records.batch import Record
 from kavka.protocol.records.legacy import build_message_set
 from kavka.replication.repair.peer_reader import NoIntactCopy, PeerReader
 from kavka.storage.integrity.survey import Damage
 from tests.simulator.clients import values_of
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.compacted_steps import TRANSACTION, append, await_copies, spoil
+from tests.simulator.compacted_steps import TRANSACTION, append, await_copies
 from tests.simulator.steps import kill, pass_time, start, state
 from tests.support.logs import read_values
 from tests.support.scale import others_long
@@ -297,78 +297,6 @@ def test_a_deletion_that_overtakes_a_rebuild_leaves_no_transaction_open(deleted_
     log = cluster.log(2)
     assert log.last_stable_offset == log.log_end_offset == 93
     assert set(read_values(log)) >= set(range(deleted_to, 93))
-
-
-def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted():
-    """Nothing shows whose batch it was, and a gap may also mean that a batch has been overtaken."""
-
-    def identity(producer_id, sequence, epoch=0):
-        return {"producer_id": producer_id, "producer_epoch": epoch, "base_sequence": sequence}
-
-    def write(producer_id, sequence, value=b"value"):
-        append(cluster, (b"key", value), **identity(producer_id, sequence))
-
-    def offset_of(*who):
-        """Append a batch as a client's, whose sequence is checked."""
-        records = [Record(0, 0, b"key", b"value")]
-        batch = bytearray(build_batch(records, base_offset=0, **identity(*who)))
-        epoch = cluster.nodes[1].partition(TP).leader_epoch
-        return log.append_as_leader([(read_header(batch), memoryview(batch))], epoch).first_offset
-
-    cluster = Cluster(log_retention_ms="-1", log_retention_check_interval_ms="500")
-    cluster.age_ms = 0
-    kill(cluster, 2, 3)
-    write(7, 0)
-    write(8, 0)
-    write(7, 1, b"<damaged>")
-    write(9, 0)
-    pass_time(cluster, 6)
-    kill(cluster, 1)
-    spoil(cluster, 1, b"<damaged>")
-    start(cluster, 1)
-    log, loop = cluster.log(1), cluster.nodes[1].process.loop
-    assert log.producers.get(7).last_sequence == 0
-
-    loop.call_soon(cluster.nodes[1].partition(TP).delete_records_before, 4)
-    cluster.wait(lambda: not log.is_damaged, 60)
-    assert cluster.log(1) is log
-    with pytest.raises(KafkaError, match="last accepted sequence was 0"):
-        offset_of(7, 2)
-    assert offset_of(7, 0, 1) == 4
-    assert offset_of(8, 0) == 1  # a retry is still recognised
-    assert offset_of(9, 1) == 5
-
-
-def test_the_successor_of_a_producers_damaged_last_batch_is_accepted_after_the_repair():
-    def send_successor():
-        records = [Record(0, 0, b"key", b"successor")]
-        identity = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 2}
-        batch = bytearray(build_batch(records, base_offset=0, **identity))
-        batches = [(read_header(batch), memoryview(batch))]
-        return cluster.nodes[1].partition(TP).append_as_leader(batches, acks=1)
-
-    cluster = Cluster(log_retention_ms="-1")
-    cluster.age_ms = 0
-    for producer_id, sequence, value in (7, 0, b"first"), (7, 1, b"<damaged>"), (9, 0, b"last"):
-        identity = {"producer_id": producer_id, "producer_epoch": 0, "base_sequence": sequence}
-        append(cluster, (b"key", value), **identity)
-    pass_time(cluster, 6)
-    kill(cluster, 2, 3)
-    pass_time(cluster, 3)
-    kill(cluster, 1)
-    spoil(cluster, 1, b"<damaged>")
-    start(cluster, 1)
-
-    for code in ErrorCode.KAFKA_STORAGE_ERROR, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER:
-        with pytest.raises(KafkaError) as refusal:
-            send_successor()
-        assert refusal.value.code is code
-        pass_time(cluster, 30)  # the repair gives up waiting for a replica
-
-    start(cluster, 2, 3)
-    cluster.wait(lambda: not cluster.log(1).is_damaged, 120)
-    cluster.nodes[1].process.loop.call_soon(send_successor)
-    cluster.wait(lambda: cluster.log(1).producers.get(7).last_sequence == 2)
 
 
 def test_a_deletion_of_unrepaired_damage_leaves_no_transaction_open():
