@@ -2,18 +2,19 @@
 
 A replay skips damage, so the producer state may not know a batch that a repair will bring back. If
 its producer has missed the acknowledgement, the retry then looks like a new batch. The damaged
-batch's header tells them apart, so only the retry has to wait for the repair. The rebuilt producer
-state then recognises it as a duplicate. If no follower has the batch, the retry takes its place.
+batch's header tells them apart, so other producers need not wait for the repair. The rebuilt
+producer state then recognises the retry as a duplicate. If no follower has the batch, no repair
+will bring it back, and the log judges the retry like any other batch.
 
-The retry is not acknowledged earlier, because the repair may fail. Nor does the header enter the
-producer state, because any of its fields can be wrong.
+The leader does not acknowledge the retry earlier, because the repair may fail. Nor does the header
+enter the producer state, because any of its fields can be wrong.
 """
 
 from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.batch import BatchHeader, HeaderFields, named_header
+from kavka.protocol.records.batch import BatchHeader, HeaderFields, advance_sequence, named_header
 from kavka.replication.partitions.isr import RemoteReplica
 from kavka.storage.log.log import Log
 
@@ -36,6 +37,7 @@ def unreplayed_batches(log: Log) -> UnreplayedBatches:
 
 
 def check(
+    log: Log,
     batches: Sequence[tuple[HeaderFields, object]],
     unreplayed: UnreplayedBatches,
     followers: Collection[RemoteReplica],
@@ -44,13 +46,26 @@ def check(
     for fields, _ in batches:
         header = named_header(fields)
         offsets = [unreplayed[key] for key in _keys_of(header) if key in unreplayed]
-        is_retry = header.producer_id >= 0 and bool(offsets)
-        if is_retry and any(_may_have(each, min(offsets)) for each in followers):
+        if header.producer_id < 0 or not offsets:
+            continue
+        offset = min(offsets)
+        may_be_repaired = any(_may_have(each, offset) for each in followers)
+        if may_be_repaired and not _follows_later_batch(log, header, offset):
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
                 f"the batch of producer {header.producer_id} with sequence {header.base_sequence} "
-                "is already stored, but is damaged and awaits its repair",
+                f"matches a damaged batch at offset {offset}, which awaits its repair",
             )
+
+
+def _keys_of(header: BatchHeader) -> tuple[BatchKey, BatchKey]:
+    """Return two keys of a batch, so that one may identify it if the other is damaged.
+
+    The CRC matches only if the batch was stored as it was sent, and so not if it was encrypted.
+    """
+    # Without the count, a zeroed header would name the first batch of producer 0.
+    sequence = header.producer_id, header.producer_epoch, header.base_sequence, header.records_count
+    return sequence, (header.crc,)
 
 
 def _may_have(follower: RemoteReplica, offset: int) -> bool:
@@ -58,8 +73,12 @@ def _may_have(follower: RemoteReplica, offset: int) -> bool:
     return not has_fetched or follower.log_end_offset > offset
 
 
-def _keys_of(header: BatchHeader) -> tuple[BatchKey, BatchKey]:
-    """Return two keys of a batch, so that one still identifies it if the other is damaged."""
-    # Without the count, a zeroed header would name the first batch of producer 0.
-    sequence = header.producer_id, header.producer_epoch, header.base_sequence, header.records_count
-    return sequence, (header.crc,)
+def _follows_later_batch(log: Log, header: BatchHeader, offset: int) -> bool:
+    """Return whether a batch continues one that is stored after ``offset``.
+
+    Such a batch is new, and matches only because the damage has changed a key.
+    """
+    producer = log.producers.get(header.producer_id)
+    if producer is None or producer.last_offset < offset:
+        return False
+    return header.base_sequence == advance_sequence(producer.last_sequence, 1)

@@ -123,7 +123,8 @@ class Repairer:
             finally:
                 watching.cancel()
             repair.partition.repair.clear_failure()
-            self._end_waits(repair.partition)
+            repair.partition.find_unreplayed_batches()  # a deletion may have ended the damage
+            self._on_readable(repair.partition)
             if not repair.is_needed():
                 repair.wake.clear()
                 with suppress(TimeoutError):
@@ -166,12 +167,7 @@ class Repairer:
                 partition.topic_partition,
             )
         if repair.is_lost and not was_lost:
-            self._end_waits(partition)
-
-    def _end_waits(self, partition: Partition) -> None:
-        """Let producers and coordinators go on, because the damage is gone or beyond repair."""
-        partition.find_unreplayed_batches()
-        self._on_readable(partition)
+            self._on_readable(partition)
 
     async def _attempt(self, repair: _Repair) -> None:
         partition = repair.partition

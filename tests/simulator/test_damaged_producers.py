@@ -31,12 +31,13 @@ def values(cluster):
     return [*read_values(cluster.log(state(cluster).leader)).values()]
 
 
-def written(*, is_copied=True):
-    """Return a stopped cluster in which only broker 1 is in sync."""
+def written(*, is_copied=True, **settings):
+    """Return a stopped cluster, in which broker 1 was the last to run."""
     cluster = Cluster(
         log_retention_ms="-1",
         log_retention_check_interval_ms="500",
         producer_id_expiration_check_interval_ms="86400000",  # the records' timestamps are old
+        **settings,
     )
     if not is_copied:
         kill(cluster, 2, 3)
@@ -99,7 +100,7 @@ def test_a_retry_waits_on_the_fast_path_and_after_another_restart():
     batch = bytearray(build_batch([Record(0, 1, None, b"damaged")], base_offset=0, **producer))
     node = cluster.nodes[1]
     append_one = node.process.broker.replicas.append_one
-    with pytest.raises(KafkaError, match="is already stored"):
+    with pytest.raises(KafkaError, match="matches a damaged batch"):
         append_one(node.partition(TP), read_header(batch), memoryview(batch), acks=1)
 
 
@@ -122,14 +123,21 @@ def test_a_retry_is_stored_once_every_follower_turns_out_to_lack_the_batch():
     assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
 
 
-def test_a_retry_is_stored_if_every_copy_is_damaged():
-    cluster = damaged()
-    for number in 2, 3:
-        spoil(cluster, number, b"damaged")
-    start(cluster, 2, 3)
+def test_a_retry_waits_although_another_range_is_beyond_repair():
+    cluster = written(min_insync_replicas="3")  # which rules out a handover
+    for number in cluster.nodes:
+        spoil(cluster, number, b"first")
+    spoil(cluster, 1, b"damaged")
+    start(cluster, 1, 2, 3)
     cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.is_hopeless, 60)
-    assert retry(cluster) is ErrorCode.NONE
-    assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
+    assert retry(cluster) is ErrorCode.KAFKA_STORAGE_ERROR
+
+
+def test_a_producer_that_reaches_a_falsified_sequence_does_not_wait():
+    cluster = damaged(FIELDS["sequence"] - 1)
+    assert batches_in(segment_files(cluster.nodes[1], TP)[0])[2].header.base_sequence == 257
+    for sequence in range(1, 259):
+        assert send(cluster, b"new", 7, sequence) is ErrorCode.NONE
 
 
 def test_the_successor_is_accepted_after_the_repair():
