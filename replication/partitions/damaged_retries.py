@@ -10,37 +10,48 @@ The leader does not acknowledge the retry earlier, because the repair may fail. 
 enter the producer state, because any of its fields can be wrong.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
+from typing import Protocol
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import BatchHeader, HeaderFields, advance_sequence, named_header
 from kavka.replication.partitions.isr import RemoteReplica
+from kavka.replication.partitions.repair_state import RepairState
+from kavka.storage.log.damage import damage_in
 from kavka.storage.log.log import Log
 
 BatchKey = tuple[int, ...]
 UnreplayedBatches = dict[BatchKey, int]
-"""The first offset of a damaged range, by the keys of its batches."""
+"""The offsets of damaged batches, by their keys."""
+
+
+class LeadingPartition(Protocol):
+    """The part of a partition that this rule uses."""
+
+    log: Log
+    remotes: dict[int, RemoteReplica]
+    repair: RepairState
 
 
 def unreplayed_batches(log: Log) -> UnreplayedBatches:
     """Return the damaged batches that the producer state was built without."""
     batches = UnreplayedBatches()
-    for segment in log.segments:
-        for found in segment.damage:
-            if found.unreplayed_from < 0 or not found.size:
-                continue
-            with suppress(OSError, KafkaError):  # like a header that the damage has destroyed
-                for header in segment.reader().headers_in(found.position, found.size):
-                    batches.update(dict.fromkeys(_keys_of(header), found.base_offset))
+    for segment, found in damage_in(log.segments, log.log_end_offset):
+        if found.unreplayed_from < 0 or not found.size:
+            continue
+        with suppress(OSError, KafkaError):  # like a header that the damage has destroyed
+            for header in segment.reader().headers_in(found.position, found.size):
+                is_plausible = found.includes(header.base_offset)
+                offset = header.base_offset if is_plausible else found.base_offset
+                batches.update(dict.fromkeys(_keys_of(header), offset))
     return batches
 
 
 def check(
-    log: Log,
+    partition: LeadingPartition,
     batches: Sequence[tuple[HeaderFields, object]],
     unreplayed: UnreplayedBatches,
-    followers: Collection[RemoteReplica],
 ) -> None:
     """Raise a retriable error if a client's batch repeats a damaged one that may be repaired."""
     for fields, _ in batches:
@@ -49,8 +60,8 @@ def check(
         if header.producer_id < 0 or not offsets:
             continue
         offset = min(offsets)
-        may_be_repaired = any(_may_have(each, offset) for each in followers)
-        if may_be_repaired and not _follows_later_batch(log, header, offset):
+        is_retry = not _follows_later_batch(partition.log, header, offset)
+        if is_retry and _may_be_repaired(partition, offset):
             raise KafkaError(
                 ErrorCode.KAFKA_STORAGE_ERROR,
                 f"the batch of producer {header.producer_id} with sequence {header.base_sequence} "
@@ -68,6 +79,16 @@ def _keys_of(header: BatchHeader) -> tuple[BatchKey, BatchKey]:
     return sequence, (header.crc,)
 
 
+def _may_be_repaired(partition: LeadingPartition, offset: int) -> bool:
+    """Return whether a follower may have an intact copy of the batch at ``offset``."""
+    log = partition.log
+    # A repair is hopeless if any range is lost, so with several it may be another one.
+    is_only_range = len([*damage_in(log.segments, log.log_end_offset)]) == 1
+    if partition.repair.is_hopeless and is_only_range:
+        return False
+    return any(_may_have(each, offset) for each in partition.remotes.values())
+
+
 def _may_have(follower: RemoteReplica, offset: int) -> bool:
     has_fetched = follower.log_end_offset >= 0
     return not has_fetched or follower.log_end_offset > offset
@@ -76,7 +97,7 @@ def _may_have(follower: RemoteReplica, offset: int) -> bool:
 def _follows_later_batch(log: Log, header: BatchHeader, offset: int) -> bool:
     """Return whether a batch continues one that is stored after ``offset``.
 
-    Such a batch is new, and matches only because the damage has changed a key.
+    Such a batch counts as new, because the damage may have changed a key to match it.
     """
     producer = log.producers.get(header.producer_id)
     if producer is None or producer.last_offset < offset:

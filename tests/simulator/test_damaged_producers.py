@@ -31,30 +31,28 @@ def values(cluster):
     return [*read_values(cluster.log(state(cluster).leader)).values()]
 
 
-def written(*, is_copied=True, **settings):
-    """Return a stopped cluster, in which broker 1 was the last to run."""
+def written(*, copied=4, **settings):
+    """Return a stopped cluster whose followers were killed after ``copied`` batches."""
     cluster = Cluster(
         log_retention_ms="-1",
         log_retention_check_interval_ms="500",
         producer_id_expiration_check_interval_ms="86400000",  # the records' timestamps are old
         **settings,
     )
-    if not is_copied:
-        kill(cluster, 2, 3)
-    for value, producer in zip(WRITTEN, [(7, 0), (8, 0), (7, 1), (9, 0)], strict=True):
-        assert send(cluster, value.encode(), *producer) is ErrorCode.NONE
-    pass_time(cluster, 6)
-    if is_copied:
-        kill(cluster, 2, 3)
+    for count, producer in enumerate([(7, 0), (8, 0), (7, 1), (9, 0)], start=1):
+        assert send(cluster, WRITTEN[count - 1].encode(), *producer) is ErrorCode.NONE
+        if count == copied:
+            pass_time(cluster, 6)
+            kill(cluster, 2, 3)
     cluster.wait(lambda: cluster.isr() == {1})
     pass_time(cluster, 6)
     kill(cluster, 1)
     return cluster
 
 
-def damaged(byte=VALUE, *, is_copied=True, is_zeroed=False):
+def damaged(byte=VALUE, *, copied=4, is_zeroed=False):
     """Return a cluster that broker 1 leads alone, without knowing producer 7's second batch."""
-    cluster = written(is_copied=is_copied)
+    cluster = written(copied=copied)
     file = segment_files(cluster.nodes[1], TP)[0]
     batch = batches_in(file)[2]
     at = batch.position + byte
@@ -114,11 +112,32 @@ def test_other_batches_do_not_wait(how):
 
 
 def test_a_retry_is_stored_once_every_follower_turns_out_to_lack_the_batch():
-    cluster = damaged(is_copied=False)
+    cluster = damaged(copied=1)
     for number in 2, 3:
         assert retry(cluster) is ErrorCode.KAFKA_STORAGE_ERROR
         start(cluster, number)
         cluster.wait(lambda number=number: cluster.log(number).log_end_offset == 2)
+    assert retry(cluster) is ErrorCode.NONE
+    assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
+
+
+def test_a_retry_is_stored_if_the_followers_have_only_the_start_of_the_range():
+    cluster = written(copied=2)
+    for value in b"other", b"damaged":
+        spoil(cluster, 1, value)
+    start(cluster, 1, 2, 3)
+    remotes = cluster.nodes[1].partition(TP).remotes.values()
+    cluster.wait(lambda: [each.log_end_offset for each in remotes] == [2, 2])
+    assert retry(cluster) is ErrorCode.NONE
+    assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
+
+
+def test_a_retry_is_stored_if_every_copy_is_damaged():
+    cluster = damaged()
+    for number in 2, 3:
+        spoil(cluster, number, b"damaged")
+    start(cluster, 2, 3)
+    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.is_hopeless, 60)
     assert retry(cluster) is ErrorCode.NONE
     assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
 
@@ -152,7 +171,7 @@ def test_the_successor_is_accepted_after_the_repair():
 
 def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted():
     """Nothing shows whose batch it was, and a gap may also mean that a batch has been overtaken."""
-    cluster = damaged(is_copied=False)
+    cluster = damaged(copied=1)
     log, node = cluster.log(1), cluster.nodes[1]
     node.process.loop.call_soon(node.partition(TP).delete_records_before, 4)
     cluster.wait(lambda: not log.is_damaged and has_fast_path(cluster), 60)
