@@ -81,17 +81,12 @@ def _keys_of(header: BatchHeader) -> tuple[BatchKey, BatchKey]:
 
 def _may_be_repaired(partition: LeadingPartition, offset: int) -> bool:
     """Return whether a follower may have an intact copy of the batch at ``offset``."""
-    log = partition.log
-    # A repair is hopeless if any range is lost, so with several it may be another one.
-    is_only_range = len([*damage_in(log.segments, log.log_end_offset)]) == 1
-    if partition.repair.is_hopeless and is_only_range:
-        return False
-    return any(_may_have(each, offset) for each in partition.remotes.values())
-
-
-def _may_have(follower: RemoteReplica, offset: int) -> bool:
-    has_fetched = follower.log_end_offset >= 0
-    return not has_fetched or follower.log_end_offset > offset
+    for follower in partition.remotes.values():
+        never_received = 0 <= follower.log_end_offset <= offset  # negative until it has fetched
+        has_lost = partition.repair.is_lacking(follower.broker_id, offset)
+        if not never_received and not has_lost:
+            return True
+    return False
 
 
 def _follows_later_batch(log: Log, header: BatchHeader, offset: int) -> bool:

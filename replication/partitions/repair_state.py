@@ -5,6 +5,7 @@ from typing import Final
 from kavka.replication.partitions.isr import NEVER
 
 _NO_TRANSACTIONS: Final = frozenset[int]()
+_NOTHING_LACKING: Final = frozenset[tuple[int, int]]()
 
 
 class RepairState:
@@ -14,6 +15,7 @@ class RepairState:
         "_failure",
         "_is_first_copy",
         "_is_hopeless",
+        "_lacking",
         "_missing_markers",
         "_replace_from",
         "_served_at",
@@ -29,6 +31,7 @@ class RepairState:
         self._sought_markers = _NO_TRANSACTIONS
         self._failure = ""
         self._is_hopeless = False
+        self._lacking = _NOTHING_LACKING  # broker ids and offsets
         self._served_at = NEVER
 
     @property
@@ -66,6 +69,14 @@ class RepairState:
         """The monotonic time at which another replica last read from this one for a repair."""
         return self._served_at
 
+    def is_lacking(self, broker_id: int, offset: int) -> bool:
+        """Return whether another replica has told this repair that it lacks the batch there."""
+        return (broker_id, offset) in self._lacking
+
+    def note_lacking(self, broker_id: int, offset: int) -> None:
+        """Record another replica's answer that its batch at ``offset`` is damaged or deleted."""
+        self._lacking |= {(broker_id, offset)}
+
     def note_missing_markers(self, transactions: frozenset[int]) -> None:
         """Record the transactions that the leader has ended, but that would stay open here."""
         self._missing_markers = transactions - self._sought_markers
@@ -102,6 +113,7 @@ class RepairState:
         """Record that the replica no longer needs a repair."""
         self._failure = ""
         self._is_hopeless = False
+        self._lacking = _NOTHING_LACKING
 
     def note_served(self, now: float) -> None:
         """Record a read for another replica's repair."""

@@ -143,8 +143,10 @@ class PeerReader:
 
     def _take(self, response: FetchResponse, offset: int) -> bytes:
         for data in (each for topic in response.responses for each in topic.partitions):
+            if data.error_code in _LACKING:
+                self.lacks_batches = True
+                self._partition.repair.note_lacking(self.broker_id, offset)
             if data.error_code:
-                self.lacks_batches |= data.error_code in _LACKING
                 raise BrokerUnavailable(error_name(data.error_code))
             self.high_watermark = data.high_watermark
             if offset < data.high_watermark:  # other responses may lack the bounds

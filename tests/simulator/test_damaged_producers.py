@@ -1,5 +1,7 @@
 """Idempotent producers whose last batch a restarted leader has found damaged."""
 
+from itertools import product
+
 import pytest
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -68,6 +70,12 @@ def repair(cluster):
     cluster.wait(lambda: not cluster.log(1).is_damaged and cluster.isr() == {1, 2, 3}, 120)
 
 
+def start_and_fail_to_repair(cluster):
+    start(cluster, 1, 2, 3)
+    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.failure, 60)
+    assert cluster.leads(1)
+
+
 def has_fast_path(cluster):
     return not cluster.nodes[1].partition(TP).unreplayed_batches
 
@@ -132,23 +140,36 @@ def test_a_retry_is_stored_if_the_followers_have_only_the_start_of_the_range():
     assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
 
 
-def test_a_retry_is_stored_if_every_copy_is_damaged():
-    cluster = damaged()
-    for number in 2, 3:
-        spoil(cluster, number, b"damaged")
-    start(cluster, 2, 3)
-    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.is_hopeless, 60)
+@pytest.mark.parametrize("lost", [[b"damaged"], [b"first", b"damaged"]], ids=["one", "two ranges"])
+def test_a_retry_is_stored_if_every_copy_is_damaged(lost):
+    cluster = written()
+    for number, value in product(cluster.nodes, lost):
+        spoil(cluster, number, value)
+    start_and_fail_to_repair(cluster)
+    assert retry(cluster) is ErrorCode.NONE
+    kill(cluster, 2)
+    pass_time(cluster, 30)
+    assert retry(cluster) is ErrorCode.NONE  # now a duplicate
+    assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
+
+
+def test_a_retry_is_stored_if_one_follower_has_lost_the_batch_and_one_never_received_it():
+    cluster = written()
+    spoil(cluster, 1, b"damaged")
+    spoil(cluster, 2, b"damaged")
+    cluster.nodes[3].replace_disk()
+    start_and_fail_to_repair(cluster)
     assert retry(cluster) is ErrorCode.NONE
     assert read_values(cluster.log(1), 3) == {3: "last", 4: "damaged"}
 
 
-def test_a_retry_waits_although_another_range_is_beyond_repair():
+@pytest.mark.parametrize("lost", [b"first", b"other"], ids=["another range", "the same range"])
+def test_a_retry_waits_although_an_earlier_batch_is_beyond_repair(lost):
     cluster = written(min_insync_replicas="3")  # which rules out a handover
     for number in cluster.nodes:
-        spoil(cluster, number, b"first")
+        spoil(cluster, number, lost)
     spoil(cluster, 1, b"damaged")
-    start(cluster, 1, 2, 3)
-    cluster.wait(lambda: cluster.nodes[1].partition(TP).repair.is_hopeless, 60)
+    start_and_fail_to_repair(cluster)
     assert retry(cluster) is ErrorCode.KAFKA_STORAGE_ERROR
 
 
