@@ -29,6 +29,7 @@ class FakeLog:
         self.recovery_point = 0
         self.high_watermark = 0
         self.leader_epochs = LeaderEpochCache("epochs")
+        self.segments = ()
         self.offline = self.lost_tail = None
         self.health = SimpleNamespace(offline=None)
 
