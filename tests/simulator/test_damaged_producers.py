@@ -20,9 +20,19 @@ VALUE = 68
 FIELDS = {"length": 11, "magic": 16, "crc": 20, "producer id": 50, "sequence": 56, "count": 60}
 
 
-def send(cluster, value, producer_id, sequence, epoch=0):
-    producer = {"producer_id": producer_id, "producer_epoch": epoch, "base_sequence": sequence}
-    return cluster.produce(value, acks=1, to=state(cluster).leader, **producer)
+def identity(producer_id, sequence, epoch=0):
+    return {"producer_id": producer_id, "producer_epoch": epoch, "base_sequence": sequence}
+
+
+def send(cluster, value, *producer):
+    return cluster.produce(value, acks=1, to=state(cluster).leader, **identity(*producer))
+
+
+def batch_of(value, *producer):
+    """Return the header and the bytes of the batch that :func:`send` would send."""
+    records = [Record(0, 1, None, value)]
+    batch = bytearray(build_batch(records, base_offset=0, **identity(*producer)))
+    return read_header(batch), memoryview(batch)
 
 
 def retry(cluster):
@@ -102,12 +112,10 @@ def test_a_retry_waits_on_the_fast_path_and_after_another_restart():
     for sequence in 1, 2:  # a new segment's first appends never take the fast path
         assert send(cluster, b"new segment", 9, sequence) is ErrorCode.NONE
 
-    producer = {"producer_id": 7, "producer_epoch": 0, "base_sequence": 1}
-    batch = bytearray(build_batch([Record(0, 1, None, b"damaged")], base_offset=0, **producer))
     node = cluster.nodes[1]
     append_one = node.process.broker.replicas.append_one
     with pytest.raises(KafkaError, match="matches a damaged batch"):
-        append_one(node.partition(TP), read_header(batch), memoryview(batch), acks=1)
+        append_one(node.partition(TP), *batch_of(b"damaged", 7, 1), acks=1)
 
 
 @pytest.mark.parametrize("how", [{}, {"byte": 17, "is_zeroed": True}], ids=["flipped", "zeroed"])
@@ -192,6 +200,11 @@ def test_the_successor_is_accepted_after_the_repair():
 
 def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted():
     """Nothing shows whose batch it was, and a gap may also mean that a batch has been overtaken."""
+
+    def offset_of(*producer):
+        epoch = node.partition(TP).leader_epoch
+        return log.append_as_leader([batch_of(b"value", *producer)], epoch).first_offset
+
     cluster = damaged(copied=1)
     log, node = cluster.log(1), cluster.nodes[1]
     node.process.loop.call_soon(node.partition(TP).delete_records_before, 4)
@@ -199,7 +212,9 @@ def test_a_producer_needs_a_new_epoch_when_its_unrepaired_last_batch_is_deleted(
     assert cluster.log(1) is log
 
     assert send(cluster, b"successor", 7, 2) is ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
-    assert send(cluster, b"new epoch", 7, 0, epoch=1) is ErrorCode.NONE
-    assert send(cluster, b"other", 8, 0) is ErrorCode.NONE  # a retry is still recognised
-    assert send(cluster, b"next", 9, 1) is ErrorCode.NONE
-    assert values(cluster) == ["new epoch", "next"]
+    with pytest.raises(KafkaError, match="last accepted sequence was 0"):
+        offset_of(7, 2)
+    assert offset_of(7, 0, 1) == 4
+    assert offset_of(8, 0) == 1  # a retry is still recognised
+    assert offset_of(9, 1) == 5
+    assert values(cluster) == ["value", "value"]
