@@ -239,6 +239,14 @@ def test_the_owner_of_a_private_file(tmp_path, directory, old, new):
     assert (found.st_uid, found.st_gid, found.st_mode & 0o777) == new
 
 
+@pytest.mark.parametrize("name", ["new", "new/", "./new"])
+def test_the_spelling_of_a_path_does_not_change_its_owner(tmp_path, monkeypatch, name):
+    os.chown(tmp_path, USER, USER)
+    monkeypatch.chdir(tmp_path)
+    platform.create_directory(name)
+    assert (tmp_path / "new").stat().st_uid == USER
+
+
 def test_a_link_does_not_give_away_its_target(machine):
     secret = machine.root / "secret"
     secret.touch()

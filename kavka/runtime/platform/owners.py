@@ -155,7 +155,8 @@ def _opened_directory(path: AnyPath) -> Iterator[int]:
 
 
 def _parent(path: AnyPath) -> str:
-    return str(Path(path).parent)
+    # pathlib would measurably slow the first write to each partition, which creates its files.
+    return os.path.dirname(os.fspath(path).rstrip(os.sep)) or os.curdir
 
 
 def _name(path: AnyPath) -> str:
