@@ -5,7 +5,7 @@ rechecks only the ACLs (:func:`may_still_write`), since ACLs can change between 
 that follow from topic settings are in ``AppendRules``.
 """
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.produce import transactions
 from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
@@ -42,17 +42,6 @@ _ADMIN_CLIENT: Final = "__admin_client"  # the one client id that may write to i
 _WRITE_TOPIC: Final = (Operation.WRITE, Resource.TOPIC)
 _WRITE_TRANSACTIONAL_ID: Final = (Operation.WRITE, Resource.TRANSACTIONAL_ID)
 
-_new_tuple: Final = tuple.__new__  # skips the keyword handling of a named tuple's constructor
-
-
-class _CheckedPartitions(NamedTuple):
-    """The result of checking a request's partitions and the headers of its batches."""
-
-    writes: list[Write]
-    unvalidated: list[Write]  # those whose header is not enough to accept them
-    is_cached: bool  # no append has to read the end of its log from the disk
-    is_plain: bool  # all batches are accepted, and none is transactional
-
 
 def decide(
     broker: ProduceServices, request: "Request", body: "ProduceRequest", now_ms: int
@@ -66,48 +55,56 @@ def decide(
     If ``body`` identifies topics by id, their names are filled in. The name of a topic with an
     unknown id stays empty. In a cluster, a topic without an id raises Disconnect.
     """
-    checked = _check_partitions(broker, request, body, now_ms)
-    needs_only_headers = checked.is_plain and body.transactional_id is None
+    writes, unvalidated, is_cached, is_plain = _check_partitions(broker, request, body, now_ms)
+    needs_only_headers = is_plain and body.transactional_id is None
     if needs_only_headers:
-        is_decided = checked.is_cached
-    else:
-        is_decided = _check_records(broker, request, body, checked, now_ms)
-    return checked.writes, is_decided
-
-
-def _check_records(
-    broker: ProduceServices,
-    request: "Request",
-    body: "ProduceRequest",
-    checked: _CheckedPartitions,
-    now_ms: int,
-) -> bool:
-    """Validate records and verify transactions, and return whether that needed no waiting."""
-    version, transactional_id = request.version, body.transactional_id
-    unvalidated = checked.unvalidated
+        return writes, is_cached
+    version = request.version
     if unvalidated:
         unvalidated = validate_inline(broker, request.connection, unvalidated, now_ms, version)
+    is_ready = is_cached and not unvalidated
+    return writes, _check_transactions(broker, body, version, writes, is_ready)
 
+
+def _check_transactions(
+    broker: ProduceServices,
+    body: "ProduceRequest",
+    version: int,
+    writes: list[Write],
+    is_ready: bool,
+) -> bool:
+    """Check the request's transactional batches, and return whether all writes are decided.
+
+    ``is_ready`` says that no write waits for its validation or for a disk read.
+    """
+    transactional_id = body.transactional_id
     lacks_transactional_id = transactional_id is None and _has_transactional_records(body)
     if lacks_transactional_id:
-        for write in checked.writes:
+        for write in writes:
             write.error = KafkaError(ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
             write.log_start_offset = -1
         return True
 
-    is_ready = checked.is_cached and not unvalidated
     # In older versions, a transactional batch can hide behind a partition's first one.
     may_be_transactional = transactional_id is not None or version < _FIRST_WITH_ONE_BATCH
     if is_ready and may_be_transactional:
         verifier = broker.transaction_verifier
-        return transactions.verify_now(verifier, transactional_id, checked.writes, version)
+        return transactions.verify_now(verifier, transactional_id, writes, version)
     return is_ready
 
 
 def _check_partitions(
     broker: ProduceServices, request: "Request", body: "ProduceRequest", now_ms: int
-) -> _CheckedPartitions:
-    """Find each write's partition, and accept batches by their headers until one needs more."""
+) -> tuple[list[Write], list[Write], bool, bool]:
+    """Find each write's partition, and accept batches by their headers until one needs more.
+
+    The result is a plain tuple, because a named one is measurably slower. It holds:
+
+    * ``writes``: one for each partition.
+    * ``unvalidated``: the writes whose header is not enough to accept them.
+    * ``is_cached``: no append has to read the end of its log from the disk.
+    * ``is_plain``: all batches are accepted, and none is transactional.
+    """
     version = request.version
     trusted = request.connection.trusted_records
     period = now_ms // PERIOD_MS
@@ -163,7 +160,7 @@ def _check_partitions(
                 is_plain = False
             elif header[ATTRIBUTES] & TRANSACTIONAL_MASK:
                 is_plain = False
-    return _new_tuple(_CheckedPartitions, (writes, unvalidated, is_cached, is_plain))
+    return writes, unvalidated, is_cached, is_plain
 
 
 def _partition_error(

@@ -167,7 +167,10 @@ def _forget_expired(
 
 
 def applies(connection: ProducerConnection, partition: WrittenPartition) -> bool:
-    """Return whether any refusal may concern a write. If not, callers skip the checks below."""
+    """Return whether any refusal may concern a write. If not, callers skip the checks below.
+
+    The Produce handler has a copy of this condition in its loop over the partitions.
+    """
     return partition.assumed_refusals is not None or bool(connection.refused_batches)
 
 
