@@ -6,12 +6,18 @@ from itertools import starmap
 from struct import Struct
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
+from kavka.protocol.records.batch import (
+    MAX_SEQUENCE,
+    NO_SEQUENCE,
+    NO_TIMESTAMP,
+    BatchHeader,
+    is_later_sequence,
+)
 
 BATCHES_KEPT: Final = 5
 """The number of recent batches kept per producer to detect duplicates (KIP-98).
 
-It equals the maximum number of batches that a producer may have in flight.
+It equals the maximum number of batches that a producer may have in flight to one broker.
 """
 
 MAX_EPOCH: Final = 2**15 - 1
@@ -118,6 +124,7 @@ class ProducerEntry:
 
     __slots__ = (
         "_batches",
+        "_pinned",
         "coordinator_epoch",
         "epoch",
         "last_marker_offset",
@@ -142,6 +149,7 @@ class ProducerEntry:
         # The batches are packed into bytes, because 30 small objects per producer would use more
         # memory and cause CPU cache misses.
         self._batches = b"".join(starmap(_PACKED.pack, batches[-BATCHES_KEPT:])) if batches else b""
+        self._pinned = b""  # see pin_batches; only in memory, and not compared
         self.last_sequence = batches[-1].last_sequence if batches else NO_SEQUENCE
         self.last_timestamp = last_timestamp  # of the last batch or marker, ms; for expiry
         self.coordinator_epoch = coordinator_epoch  # of the last marker
@@ -212,10 +220,18 @@ class ProducerEntry:
 
     def find(self, base_sequence: int, last_sequence: int) -> BatchMetadata | None:
         """Return the retained batch with exactly these sequence numbers, or None."""
-        for batch in self.batches:
+        retained = self._batches
+        # Sequence numbers wrap around, so a pinned batch could one day match one that follows a gap.
+        if not is_later_sequence(base_sequence, self.last_sequence):
+            retained += self._pinned
+        for batch in map(BatchMetadata._make, _PACKED.iter_unpack(retained)):
             if batch.base_sequence == base_sequence and batch.last_sequence == last_sequence:
                 return batch
         return None
+
+    def pin_batches(self) -> None:
+        """Retain the present batches however many follow, in place of those pinned before."""
+        self._pinned = self._batches
 
     def precedes_transaction(self, batch: BatchMetadata) -> bool:
         """Return whether a batch is in the log, but not part of the open transaction, if any."""
@@ -223,14 +239,14 @@ class ProducerEntry:
 
     def forget_batches(self) -> None:
         """Drop the retained batches and the last sequence number."""
-        self._batches = b""
+        self._batches = self._pinned = b""
         self.last_sequence = NO_SEQUENCE
 
     def add(self, header: BatchHeader, first_offset: int, timestamp: int) -> None:
         """Record a data batch that was appended at ``first_offset``."""
         if header.producer_epoch != self.epoch:
             self.epoch = header.producer_epoch
-            self._batches = b""
+            self.forget_batches()
         delta = header.last_offset_delta
         self.extend(header.base_sequence, delta, first_offset + delta, timestamp)
 
@@ -250,7 +266,7 @@ class ProducerEntry:
         return all(
             getattr(self, name) == getattr(other, name)
             for name in self.__slots__
-            if name != "last_marker_offset"
+            if name not in ("_pinned", "last_marker_offset")
         )
 
     __hash__ = None  # type: ignore[assignment]

@@ -22,6 +22,9 @@ class Proxies:
         self._is_flowing.set()
         self.on_data: Callable[[bytes], None] = lambda data: None
         """A function that the proxies' thread calls before it passes data on."""
+        self.mute_after: bytes | None = None
+        """Bytes that end the responses of any connection whose client sends them."""
+        self._muted: set[asyncio.StreamWriter] = set()
         self._loop = asyncio.new_event_loop()
         self._ready = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
@@ -91,16 +94,26 @@ class Proxies:
         self._writers[broker_id] |= both
         try:
             if broker_id not in self._closed:  # it may have been blocked meanwhile
-                await asyncio.gather(self._copy(reader, behind[1]), self._copy(behind[0], writer))
+                requests = self._copy(reader, behind[1], client=writer)
+                await asyncio.gather(requests, self._copy(behind[0], writer))
         finally:
             self._writers[broker_id] -= both
             for each in both:
                 each.transport.abort()
 
-    async def _copy(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _copy(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        client: asyncio.StreamWriter | None = None,
+    ) -> None:
         with contextlib.suppress(OSError):
             while data := await reader.read(1 << 16):
                 self.on_data(data)
+                if client and self.mute_after and self.mute_after in data:
+                    self._muted.add(client)
+                if writer in self._muted:
+                    continue
                 await self._is_flowing.wait()
                 writer.write(data)
                 await writer.drain()
