@@ -24,11 +24,6 @@ the partition, because a producer may resend on a new connection each time. A he
 the same if its state has expired or was never copied, and then needs one retry. That can make
 KafkaJS and Sarama lose records, so they are exempt.
 
-A stored batch can be overtaken too, while its response is late. The next leader recognizes its
-retry, because it pins the batches that it took over, but the leader after that may not. The retry
-then gets a retriable error until it times out. OUT_OF_ORDER_SEQUENCE_NUMBER would make Java
-renumber a batch that follows a timed-out one, and write it twice.
-
 Both kinds of refusal expire, after which :func:`applies` is false and a batch costs no more.
 """
 
@@ -65,10 +60,6 @@ A list of the clients to protect would be incomplete, because librdkafka's wrapp
 _RESEND_MESSAGE: Final = (
     "An earlier batch of this producer may have been refused, so it must resend its oldest "
     "unacknowledged batch first. This is routine, and says nothing about the replicas."
-)
-_FORGOTTEN_MESSAGE: Final = (
-    "This batch is older than its producer's last five, so the new leader cannot tell whether it "
-    "is stored. This says nothing about the replicas."
 )
 
 
@@ -186,7 +177,7 @@ def applies(connection: ProducerConnection, partition: WrittenPartition) -> bool
 def check(
     connection: ProducerConnection, partition: WrittenPartition, header: BatchHeader, now: float
 ) -> None:
-    """Raise a retriable error if a valid batch may overtake a refused one, or was overtaken.
+    """Raise a retriable error if a valid batch may overtake a refused one of its producer.
 
     The refused batch is forgotten either way, so the caller must note every error.
     """
@@ -201,15 +192,12 @@ def check(
         if assumed is not None:
             assumed.resending.add(header.producer_id)
         raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, _RESEND_MESSAGE)  # all clients retry it
-    follows_election = partition.assumed_refusals is not None and not _is_exempt(connection)
-    if follows_election and partition.log.producers.has_forgotten(header):
-        raise KafkaError(ErrorCode.NOT_ENOUGH_REPLICAS, _FORGOTTEN_MESSAGE)
 
 
 def needs_check(
     connection: ProducerConnection, partition: WrittenPartition, header: HeaderFields, now: float
 ) -> bool:
-    """Return whether :func:`check` has something to forget, or may refuse what the log accepts."""
+    """Return whether :func:`check` may refuse a batch, or has something to forget."""
     _forget_expired(connection, partition, now)
     has_refusal = bool(_refused_batches(connection, partition))
     return has_refusal or partition.log.producers.lacks_predecessor(named_header(header))
@@ -222,14 +210,11 @@ def _assumed_for(
     assumed = partition.assumed_refusals
     if assumed is None:
         return None
+    software_name, _, _ = connection.client_software.partition(" ")
+    is_exempt = software_name in _EXEMPT_SOFTWARE
     was_asked = producer_id in assumed.resending
     is_full = len(assumed.resending) >= ASSUMED_REFUSALS_MAX
-    return None if _is_exempt(connection) or was_asked or is_full else assumed
-
-
-def _is_exempt(connection: ProducerConnection) -> bool:
-    software_name, _, _ = connection.client_software.partition(" ")
-    return software_name in _EXEMPT_SOFTWARE
+    return None if is_exempt or was_asked or is_full else assumed
 
 
 def _is_later(header: BatchHeader, refused: RefusedBatch) -> bool:

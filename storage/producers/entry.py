@@ -6,13 +6,7 @@ from itertools import starmap
 from struct import Struct
 from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
-from kavka.protocol.records.batch import (
-    MAX_SEQUENCE,
-    NO_SEQUENCE,
-    NO_TIMESTAMP,
-    BatchHeader,
-    is_later_sequence,
-)
+from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
 
 BATCHES_KEPT: Final = 5
 """The number of recent batches kept per producer to detect duplicates (KIP-98).
@@ -220,18 +214,15 @@ class ProducerEntry:
 
     def find(self, base_sequence: int, last_sequence: int) -> BatchMetadata | None:
         """Return the retained batch with exactly these sequence numbers, or None."""
-        retained = self._batches
-        # Sequence numbers wrap around, so a pinned batch could one day match one that follows a gap.
-        if not is_later_sequence(base_sequence, self.last_sequence):
-            retained += self._pinned
-        for batch in map(BatchMetadata._make, _PACKED.iter_unpack(retained)):
-            if batch.base_sequence == base_sequence and batch.last_sequence == last_sequence:
-                return batch
-        return None
+        return _find(self._batches, base_sequence, last_sequence)
 
     def pin_batches(self) -> None:
-        """Retain the present batches however many follow, in place of those pinned before."""
+        """Keep the present batches for :meth:`find_pinned`, in place of those pinned before."""
         self._pinned = self._batches
+
+    def find_pinned(self, base_sequence: int, last_sequence: int) -> BatchMetadata | None:
+        """Return the pinned batch with exactly these sequence numbers, or None."""
+        return _find(self._pinned, base_sequence, last_sequence)
 
     def precedes_transaction(self, batch: BatchMetadata) -> bool:
         """Return whether a batch is in the log, but not part of the open transaction, if any."""
@@ -274,6 +265,13 @@ class ProducerEntry:
     def __repr__(self) -> str:
         fields = ", ".join(f"{name}={getattr(self, name)!r}" for name in self.__slots__)
         return f"ProducerEntry({fields})"
+
+
+def _find(packed: bytes, base_sequence: int, last_sequence: int) -> BatchMetadata | None:
+    for batch in map(BatchMetadata._make, _PACKED.iter_unpack(packed)):
+        if batch.base_sequence == base_sequence and batch.last_sequence == last_sequence:
+            return batch
+    return None
 
 
 def save_entries(entries: Iterable[ProducerEntry]) -> Iterator[bytes]:

@@ -19,8 +19,13 @@ pytestmark = [pytest.mark.long, pytest.mark.java]
 PARTITION = TopicPartition("t", 0)
 NAME = "late-producer"
 NUMBERS = list(range(20))
-# Each record is a batch. Only its metadata's age tells the producer of the new leader.
-SETTINGS = {"batch.size": 1, "linger.ms": 0, "metadata.max.age.ms": 3000}
+SETTINGS = {
+    "batch.size": 1,  # each record is a batch
+    "linger.ms": 0,
+    "metadata.max.age.ms": 3000,  # nothing else tells the producer of the new leader
+    "request.timeout.ms": 110_000,  # the test decides when the retries begin
+}
+TRANSACTION = {"transactional.id": "id", "transaction.timeout.ms": 300_000}
 
 
 @pytest.fixture
@@ -48,7 +53,8 @@ def elect(cluster, *replicas):
 
     def is_elected():
         run_admin(cluster, lambda c: elections.elect_leaders(c, elections.Election.PREFERRED, plan))
-        return cluster.leader(PARTITION.topic).broker_id == replicas[0]
+        views = [cluster.metadata(each).topics[PARTITION.topic] for each in cluster.running]
+        return all(topic.partitions[0].leader == replicas[0] for topic in views)
 
     wait_for("the election", is_elected)
 
@@ -67,7 +73,7 @@ def overtake_unanswered_batches(cluster, proxy, start, settings):
     return future
 
 
-@pytest.mark.parametrize("settings", [{}, {"transactional.id": "id"}], ids=["plain", "transaction"])
+@pytest.mark.parametrize("settings", [{}, TRANSACTION], ids=["plain", "transaction"])
 def test_the_new_leader_acknowledges_the_retries(proxied, settings):
     cluster, proxy = proxied
     with pipelining.java_producers() as start:
