@@ -6,7 +6,7 @@ that retry with OUT_OF_ORDER_SEQUENCE_NUMBER. Java repeats it until it times out
 the batches that follow it, which are stored twice.
 
 So a new leader pins each producer's last batches, and acknowledges their retries. The leader after
-that no longer knows them. It returns a retriable error, so that they time out unchanged.
+that no longer knows them. It returns a retriable error, so that they usually time out unchanged.
 
 Other clients keep the log's answer. franz-go needs it when it starts its sequence again, and its
 new records could otherwise pass for pinned ones.

@@ -22,7 +22,7 @@ NUMBERS = list(range(20))
 SETTINGS = {
     "batch.size": 1,  # each record is a batch
     "linger.ms": 0,
-    "metadata.max.age.ms": 3000,  # nothing else tells the producer of the new leader
+    "metadata.max.age.ms": 10_000,  # nothing else tells the producer of the new leader
     "request.timeout.ms": 110_000,  # the test decides when the retries begin
 }
 TRANSACTION = {"transactional.id": "id", "transaction.timeout.ms": 300_000}
@@ -63,8 +63,7 @@ def overtake_unanswered_batches(cluster, proxy, start, settings):
     """Have broker 1 store five batches without a response, and broker 2 all later ones."""
     proxy.mute_after = f"{NAME} 0".encode()
     settings = {"bootstrap.servers": cluster[2].bootstrap, **SETTINGS, **settings}
-    # The pause gives each batch its own deadline.
-    future = start(pipelining.Job(NAME, PARTITION.topic, 1, len(NUMBERS), 200, settings))
+    future = start(pipelining.Job(NAME, PARTITION.topic, 1, len(NUMBERS), 0, settings))
     wait_for("the first batches", lambda: len(stored_numbers(cluster)) == BATCHES_KEPT)
     proxy.mute_after = None
     elect(cluster, 2, 1, 3)
@@ -84,14 +83,15 @@ def test_the_new_leader_acknowledges_the_retries(proxied, settings):
     assert sorted(outcome.acknowledged) == stored_numbers(cluster) == NUMBERS
 
 
-def test_after_a_second_leader_change_the_retries_time_out_and_are_not_stored_again(proxied):
+def test_after_a_second_leader_change_the_retries_fail_and_are_not_stored_again(proxied):
     cluster, proxy = proxied
-    # Java renumbers a batch that gets a sequence error after the one before it has timed out.
-    frequent_retries = {"retry.backoff.ms": 20, "retry.backoff.max.ms": 20}
+    # Java renumbers a batch that gets a sequence error after it has given up the one before.
+    # Without a limit on retries, it also does so if any error arrives just at a batch's deadline.
+    few_retries = {"retries": 6}
     with pipelining.java_producers() as start:
-        future = overtake_unanswered_batches(cluster, proxy, start, frequent_retries)
+        future = overtake_unanswered_batches(cluster, proxy, start, few_retries)
         elect(cluster, 3, 1, 2)
         proxy.cut(1)
         outcome = future.result(300)
     assert stored_numbers(cluster) == NUMBERS
-    assert outcome.errors == ["TimeoutException"] * BATCHES_KEPT
+    assert outcome.errors == ["NotEnoughReplicasException"] * BATCHES_KEPT
