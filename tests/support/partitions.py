@@ -9,6 +9,7 @@ from kavka.runtime.clock import ManualClock
 from kavka.storage.log.append import AppendInfo
 from kavka.storage.log.epochs import LeaderEpochCache
 from kavka.storage.log.log import Log
+from kavka.storage.producers.state import ProducerState
 
 LAG_MAX = 10.0
 ME = 1
@@ -30,6 +31,7 @@ class FakeLog:
         self.high_watermark = 0
         self.leader_epochs = LeaderEpochCache("epochs")
         self.segments = ()
+        self.producers = ProducerState("orders-0", expiration_ms=86_400_000)
         self.offline = self.lost_tail = None
         self.health = SimpleNamespace(offline=None)
 
