@@ -1,5 +1,5 @@
-# The base needs Debian's apt, and Python 3.11 or later in /usr/local.
-ARG BASE=docker.io/library/python:3.11-slim
+# The base needs Debian's apt, and Python 3.15 or later in /usr/local.
+ARG BASE=docker.io/library/python:3.15-slim
 
 FROM $BASE
 # Health checks that were written for Kafka's images call these programs.

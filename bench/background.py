@@ -6,12 +6,9 @@ import pickle
 import signal
 import traceback
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Background(Generic[T]):
+class Background[T]:
     """A forked process that computes one value, or runs until it is stopped."""
 
     def __init__(self, work: Callable[[], T]) -> None:

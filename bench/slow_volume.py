@@ -78,7 +78,7 @@ def slow_volume(size: int) -> Iterator[SlowVolume]:
 def _emulated_disk(directory: Path, size: int) -> Iterator[Path]:
     program, mount_point = directory / "slow_volume", directory / "fuse"
     flags = _run("pkg-config", "--cflags", "--libs", "fuse3").split()
-    _run("gcc", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *flags)
+    _run("gcc", "-std=gnu2x", "-O2", "-o", program, Path(__file__).with_suffix(".c"), *flags)
     mount_point.mkdir()
     limits = (size, BYTES_PER_SECOND, OPERATIONS_PER_SECOND, LATENCY_MICROSECONDS)
     command = ["nice", "-n", _PRIORITY, program, mount_point, *limits]

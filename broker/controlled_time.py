@@ -18,14 +18,11 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context
 from datetime import timedelta
-from typing import Any, Final, TypeVar, TypeVarTuple
+from typing import Any, Final
 from weakref import WeakSet
 
 from kavka.runtime.clock import SystemClock
 from kavka.runtime.thread_pool import ThreadPool
-
-T = TypeVar("T")
-Ts = TypeVarTuple("Ts")
 
 # The current iteration may have checked its timers already; the next one certainly has not.
 _ITERATIONS: Final = 2
@@ -126,7 +123,7 @@ class ControlledLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return self._time()
 
-    def call_later(
+    def call_later[*Ts](
         self,
         delay: float,
         callback: Callable[[*Ts], object],
@@ -137,7 +134,7 @@ class ControlledLoop(asyncio.SelectorEventLoop):
             self.has_deferred_work = True
         return super().call_later(delay, callback, *args, context=context)
 
-    def run_in_executor(
+    def run_in_executor[*Ts, T](
         self, executor: object, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Call ``func`` in one of this loop's threads, whichever ``executor`` is given."""

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Coroutine, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 from kavka.replication.store.base import StoreError
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.storage.fs import FileSystem
 
-AnySynced: TypeAlias = Callable[[Iterable[TopicPartition]], bool]
+type AnySynced = Callable[[Iterable[TopicPartition]], bool]
 """A function that returns whether any of the partitions may have synchronous flush."""
 
 

@@ -14,7 +14,7 @@ import os
 import random
 import socket
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from kavka.config.volumes import STORE_FILE
 from kavka.runtime.clock import Clock, SystemClock
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
     from kavka.replication.store.base import MetadataStore
 
-OpenStore: TypeAlias = "Callable[[BrokerConfig, str, Clock], Awaitable[MetadataStore]]"
+type OpenStore = Callable[[BrokerConfig, str, Clock], Awaitable[MetadataStore]]
 """A function that opens a metadata store session, or raises StoreError.
 
 Its arguments are the config, the directory for a standalone broker's store, and the clock.

@@ -1,7 +1,7 @@
 """The lists of the principals that may use a listener (``allowed.principals``)."""
 
 from collections.abc import Iterable
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.listeners import MANAGEMENT
 from kavka.config.options import LISTENER_PREFIX, base_name
@@ -18,7 +18,7 @@ dynamic defaults cannot hold the list, because releases up to 0.7.0 would then r
 of them.
 """
 
-Users: TypeAlias = frozenset[str] | None
+type Users = frozenset[str] | None
 """The principals that a listener admits, or None if it admits all."""
 
 

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config import checks, conflicts, kafka_defaults, profiles
 from kavka.config.broker_values import BrokerValues
@@ -18,7 +18,7 @@ from kavka.config.options import (
 
 log = logging.getLogger("kavka.config")
 
-ChangeCallback: TypeAlias = Callable[[frozenset[str]], None]
+type ChangeCallback = Callable[[frozenset[str]], None]
 
 _DEFAULTS: Final[dict[str, Value]] = {
     option.name: option.default

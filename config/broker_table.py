@@ -4,7 +4,7 @@ Each row holds the name, type, default, validator, importance, dynamic update mo
 docs/configuration.md lists the defaults that differ from Kafka's.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.option import (
     AT_LEAST_0,
@@ -31,7 +31,7 @@ from kavka.config.option import (
     Value,
 )
 
-_Row: TypeAlias = tuple[str, ConfigType, Value, Validator | None, Importance, Dynamic, str]
+type _Row = tuple[str, ConfigType, Value, Validator | None, Importance, Dynamic, str]
 
 BOOLEAN: Final = ConfigType.BOOLEAN
 STRING: Final = ConfigType.STRING

@@ -7,9 +7,7 @@ parser also accepts unquoted numbers. Errors never include values, which can be 
 import re
 from collections.abc import Callable, Iterator, Mapping
 from itertools import takewhile
-from typing import Final, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import Final, NamedTuple
 
 LOGIN_MODULES: Final = {
     "PLAIN": "org.apache.kafka.common.security.plain.PlainLoginModule",
@@ -85,7 +83,7 @@ def expand(text: str, system_properties: Mapping[str, str]) -> str:
     return re.sub(_PROPERTY, lambda match: known.get(match[1], match[0]), text)
 
 
-def _parsed(text: str, grammar: Callable[[Iterator[tuple[str, bool]]], T]) -> T:
+def _parsed[T](text: str, grammar: Callable[[Iterator[tuple[str, bool]]], T]) -> T:
     """Apply ``grammar`` to the tokens of ``text``. If it fails, blame an unclosed quote first."""
     tokens, has_unclosed_quote = _tokens(text)
     try:

@@ -6,13 +6,13 @@ time are kept as the overrides' *base*, and a starting broker merges the edits s
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import LISTENER_SETTINGS, entries_by_name
 from kavka.config.profiles import CROSS_VPC, PUBLIC
 
-Values: TypeAlias = Mapping[str, str]
+type Values = Mapping[str, str]
 
 _EXTERNAL: Final = (*PUBLIC, CROSS_VPC)
 _BOUND, _ADVERTISED, _PROTOCOLS = LISTENER_SETTINGS

@@ -7,9 +7,9 @@ messages match those of Kafka's ``ConfigDef``, so that users can search for them
 import re
 from collections.abc import Callable, Iterable
 from enum import Enum, IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-Value: TypeAlias = bool | int | float | str | tuple[str, ...] | None
+type Value = bool | int | float | str | tuple[str, ...] | None
 """A parsed value. A LIST is a tuple of strings, and an unset value is None."""
 
 
@@ -143,7 +143,7 @@ class Pattern:
         return self._shown
 
 
-Validator: TypeAlias = Range | OneOf | ListOf | Pattern
+type Validator = Range | OneOf | ListOf | Pattern
 
 # -- options ------------------------------------------------------------------------------
 

@@ -4,7 +4,7 @@ The rows have the same format as in ``broker_table``.
 """
 
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.broker_table import (
     BOOLEAN,
@@ -38,7 +38,7 @@ from kavka.config.option import (
     Value,
 )
 
-_Row: TypeAlias = tuple[str, ConfigType, Value, Validator | None, Importance, Dynamic, str]
+type _Row = tuple[str, ConfigType, Value, Validator | None, Importance, Dynamic, str]
 
 PASSWORD: Final = ConfigType.PASSWORD
 MECHANISMS: Final = ListOf("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")

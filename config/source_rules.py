@@ -9,7 +9,7 @@ import socket
 from bisect import bisect_right
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses, ip_network
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.config.broker_values import BrokerValues
 from kavka.config.limits import SOURCE_RULE_SETS_MAX
@@ -20,7 +20,7 @@ ALLOW: Final = "source.allow"
 DENY: Final = "source.deny"
 SETS: Final = "source.rule.sets"
 
-Network: TypeAlias = IPv4Network | IPv6Network
+type Network = IPv4Network | IPv6Network
 
 _SET_NAME: Final = re.compile(r"[A-Za-z0-9._-]+")
 

@@ -11,14 +11,13 @@ import re
 import sys
 from collections.abc import Container, Iterable, Iterator
 from os import PathLike
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.runtime import platform
 
 if TYPE_CHECKING:
     from msgspec import Raw
 
-T = TypeVar("T")
 
 _BOMS: Final = (  # UTF-32 first: its little-endian BOM starts with UTF-16's
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -223,7 +222,7 @@ def separator_of(text: str) -> str:
     )
 
 
-def json_entries(entries: "Iterable[Raw]", kind: type[T]) -> list[T]:
+def json_entries[T](entries: "Iterable[Raw]", kind: type[T]) -> list[T]:
     """Decode the entries of a JSON list. Raises TextError, which quotes the invalid entry."""
     import msgspec
 

@@ -1,7 +1,7 @@
 """Topic settings: their definitions, validation and fallback to broker settings."""
 
 from collections.abc import Collection, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import (
@@ -30,7 +30,7 @@ from kavka.config.option import (
 )
 from kavka.config.options import BROKER_OPTIONS
 
-_Row: TypeAlias = tuple[str, ConfigType, Value, Validator | None, Importance, str | None, str]
+type _Row = tuple[str, ConfigType, Value, Validator | None, Importance, str | None, str]
 
 BOOLEAN: Final = ConfigType.BOOLEAN
 STRING: Final = ConfigType.STRING

@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kavka.config.limits import (
     FRAME_BYTES_PER_SECOND_MIN,
@@ -57,7 +57,6 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.replication")
 
-R = TypeVar("R", bound=Message)
 
 _SIZE: Final = Struct(">i")
 _MIN_RESPONSE_SIZE: Final = 4  # a correlation id
@@ -267,7 +266,7 @@ class BrokerClient(asyncio.BufferedProtocol):
 
     # -- requests ---------------------------------------------------------------------------
 
-    def send(
+    def send[R: Message](
         self, request: Message, response: type[R], version: int, timeout: float | None = None
     ) -> "asyncio.Future[R]":
         """Send a request, and return a future for the decoded response.
@@ -572,7 +571,7 @@ class BrokerClient(asyncio.BufferedProtocol):
             callback()
 
 
-async def call(
+async def call[R: Message](
     address: BrokerAddress,
     client_id: str,
     request: Message,

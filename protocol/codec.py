@@ -8,12 +8,10 @@ Each class and version is compiled on first use, which takes about a millisecond
 
 from collections.abc import Callable, Iterator
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import Buffer, Message
-
-M = TypeVar("M", bound=Message)
 
 
 def encode(message: Message, version: int) -> bytes:
@@ -37,7 +35,7 @@ def encode_in_chunks(message: Message, version: int) -> Iterator[bytes]:
     return _chunked_encoder(type(message), version)(message)
 
 
-def decode(cls: type[M], buf: Buffer, version: int, offset: int = 0) -> M:
+def decode[M: Message](cls: type[M], buf: Buffer, version: int, offset: int = 0) -> M:
     """Decode the message body that starts at ``offset``, ignoring any trailing bytes.
 
     Record data is returned as memoryviews of ``buf``; all other fields are copied. Raises
@@ -51,12 +49,12 @@ def decode(cls: type[M], buf: Buffer, version: int, offset: int = 0) -> M:
     return message
 
 
-def encoder(cls: type[M], version: int) -> Callable[[M], bytes]:
+def encoder[M: Message](cls: type[M], version: int) -> Callable[[M], bytes]:
     """Return the compiled function that :func:`encode` uses for this class and version."""
     return cls.ENCODERS.get(version) or _add_encoder(cls, version)
 
 
-def decoder(cls: type[M], version: int) -> Callable[..., M]:
+def decoder[M: Message](cls: type[M], version: int) -> Callable[..., M]:
     """Return the compiled function that :func:`decode` uses, called as ``f(buf[, offset])``."""
     return cls.DECODERS.get(version) or _add_decoder(cls, version)
 
@@ -78,7 +76,7 @@ def _chunked_encoder(cls: type[Message], version: int) -> Callable[[Any], Iterat
     return compile_chunked_encoder(cls, version)
 
 
-def _add_decoder(cls: type[M], version: int) -> Callable[..., M]:
+def _add_decoder[M: Message](cls: type[M], version: int) -> Callable[..., M]:
     _check(cls, version)
     from kavka.protocol.decoding import compile_decoder
 

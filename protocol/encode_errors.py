@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from kavka.protocol.schema import Buffer, Field, Message, Struct
+from kavka.protocol.schema import Field, Message, Struct
 
 _RANGES: Final = {
     "int8": (-(1 << 7), (1 << 7) - 1),
@@ -79,6 +79,8 @@ def _in_scalar(kind: str, value: object, flexible: bool) -> str | None:
         except UnicodeEncodeError:
             return " contains a lone surrogate"
         return None
-    if kind in ("bytes", "records", "uuid") and not isinstance(value, Buffer):
+    if kind in ("bytes", "records", "uuid") and not isinstance(
+        value, bytes | bytearray | memoryview
+    ):
         return f" is a {type(value).__name__}, not bytes"
     return None

@@ -2,11 +2,11 @@
 
 from collections.abc import Mapping
 from importlib import import_module
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.protocol.schema import Message
 
-VersionRange: TypeAlias = tuple[int, int]
+type VersionRange = tuple[int, int]
 
 
 class Api(NamedTuple):

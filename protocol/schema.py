@@ -20,8 +20,6 @@ response for all client versions. Decoding gives such fields their default value
 that was not sent decodes to None, not to a struct of defaults.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import (
     TYPE_CHECKING,
@@ -30,21 +28,15 @@ from typing import (
     Final,
     Literal,
     Protocol,
-    TypeAlias,
-    TypeVar,
     dataclass_transform,
     overload,
 )
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 
 ZERO_UUID: Final = bytes(16)
 NEWEST: Final = 32767  # the largest int16, used as an open-ended upper version bound
 _BEFORE_COMPILING: Final = 8  # instances of a class created before its constructor is compiled
-
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
-S = TypeVar("S", bound="Struct")
 
 
 class _New:
@@ -216,7 +208,7 @@ def _compile_init(cls: type[Struct]) -> Callable[..., None]:
 
 if TYPE_CHECKING:  # Protocol classes are slow to create and not needed at run time
 
-    class _Scalar(Protocol[T_co]):
+    class _Scalar[T](Protocol):
         def __call__(
             self,
             *,
@@ -224,9 +216,9 @@ if TYPE_CHECKING:  # Protocol classes are slow to create and not needed at run t
             until: int = NEWEST,
             tag: int | None = None,
             default: Any = ...,
-        ) -> T_co: ...
+        ) -> T: ...
 
-    class _Sized(Protocol[T_co]):
+    class _Sized[T](Protocol):
         """A function that declares a field of a length-prefixed type, such as ``string``.
 
         Such a field can be nullable, because null is encoded as a special length.
@@ -235,7 +227,7 @@ if TYPE_CHECKING:  # Protocol classes are slow to create and not needed at run t
         @overload
         def __call__(
             self, *, since: int = 0, until: int = NEWEST, tag: int | None = None, default: Any = ...
-        ) -> T_co: ...
+        ) -> T: ...
         @overload
         def __call__(
             self,
@@ -245,7 +237,7 @@ if TYPE_CHECKING:  # Protocol classes are slow to create and not needed at run t
             until: int = NEWEST,
             tag: int | None = None,
             default: Any = ...,
-        ) -> T_co | None: ...
+        ) -> T | None: ...
         @overload
         def __call__(
             self,
@@ -255,7 +247,7 @@ if TYPE_CHECKING:  # Protocol classes are slow to create and not needed at run t
             until: int = NEWEST,
             tag: int | None = None,
             default: Any = ...,
-        ) -> T_co | None: ...
+        ) -> T | None: ...
 
 
 def _specifier(kind: str, zero: object) -> Any:
@@ -284,11 +276,11 @@ record_data: Final[_Sized[Buffer]] = _specifier("records", None)
 
 
 @overload
-def array(
+def array[T](
     element: Callable[..., T], *, since: int = 0, until: int = NEWEST, tag: int | None = None
 ) -> list[T]: ...
 @overload
-def array(
+def array[T](
     element: Callable[..., T],
     *,
     nullable: Literal[True],
@@ -297,7 +289,7 @@ def array(
     default: None = ...,
 ) -> list[T] | None: ...
 @overload
-def array(
+def array[T](
     element: Callable[..., T],
     *,
     nullable_since: int,
@@ -316,16 +308,16 @@ def array(element: Callable[..., Any], *, default: Any = NEW, **options: Any) ->
 
 
 @overload
-def nested(element: type[S], *, since: int = 0, until: int = NEWEST) -> S: ...
+def nested[S: "Struct"](element: type[S], *, since: int = 0, until: int = NEWEST) -> S: ...
 @overload
-def nested(
+def nested[S: "Struct"](
     element: type[S], *, tag: int, nullable: bool = False, since: int = 0, until: int = NEWEST
 ) -> S | None: ...
 @overload
-def nested(
+def nested[S: "Struct"](
     element: type[S], *, nullable: Literal[True], since: int = 0, until: int = NEWEST
 ) -> S | None: ...
-def nested(element: type[S], **options: Any) -> Any:
+def nested[S: "Struct"](element: type[S], **options: Any) -> Any:
     """Declare a nested struct. It defaults to None if it is nullable or tagged."""
     optional = options.get("tag") is not None or options.get("nullable", False)
     return Field("struct", default=None if optional else NEW, element=element, **options)

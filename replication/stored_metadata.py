@@ -23,7 +23,7 @@ async def read_controller_id(store: MetadataStore) -> int:
     try:
         data, _ = await store.get(znodes.CONTROLLER)
         return znodes.decode_controller(data)
-    except (NoNode, BadNode):
+    except NoNode, BadNode:
         return -1
 
 

@@ -6,7 +6,7 @@ fields separated by whitespace. An empty file has no entries. Files are replaced
 """
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.fs import FileSystem
@@ -18,7 +18,6 @@ CLEANER_OFFSETS: Final = "cleaner-offset-checkpoint"
 LEADER_EPOCHS: Final = "leader-epoch-checkpoint"  # in each partition's directory
 
 _VERSION: Final = "0"
-_T = TypeVar("_T")
 
 
 class CorruptCheckpoint(Exception):
@@ -84,7 +83,7 @@ def _encode(lines: Iterable[str]) -> bytes:
     return "\n".join([_VERSION, str(len(entries)), *entries, ""]).encode()
 
 
-def _decode(data: bytes, path: str, parse: Callable[[list[str]], _T]) -> list[_T]:
+def _decode[T](data: bytes, path: str, parse: Callable[[list[str]], T]) -> list[T]:
     try:
         lines = data.decode().split("\n")
     except UnicodeDecodeError as error:
@@ -97,7 +96,7 @@ def _decode(data: bytes, path: str, parse: Callable[[list[str]], _T]) -> list[_T
         raise CorruptCheckpoint(f"{path}: unknown version {lines[0]!r} in line 1")
     if len(lines) < 2 or not _is_number(lines[1].strip()):
         raise CorruptCheckpoint(f"{path}: line 2 is not the number of entries")
-    entries: list[_T] = []
+    entries: list[T] = []
     for number, line in enumerate(lines[2:], 3):
         try:
             entries.append(parse(line.split()))

@@ -15,7 +15,7 @@ import mmap
 import os
 import stat as stat_modes
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime import platform
@@ -23,7 +23,7 @@ from kavka.runtime import platform
 if TYPE_CHECKING:
     from socket import socket
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 
 PAGE_SIZE: Final = mmap.PAGESIZE
 _TRANSIENT_ERRNOS: Final = frozenset(
@@ -407,7 +407,7 @@ class FileSystem:
         """Return the metadata of ``path``, or None if it does not exist."""
         try:
             found = os.stat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         return FileStat(
             found.st_size, found.st_mtime_ns // 1_000_000, stat_modes.S_ISDIR(found.st_mode)

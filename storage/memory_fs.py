@@ -10,14 +10,13 @@ import posixpath
 import threading
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from kavka.storage.fs import Buffer, DiskSpace, File, FileStat, FileSystem
 
 if TYPE_CHECKING:
     from socket import socket
 
-T = TypeVar("T")
 
 _SEND_MAX: Final = 1 << 18  # maximum bytes copied per send call
 
@@ -274,7 +273,7 @@ class MemoryFileSystem(FileSystem):
         return names
 
 
-def _move(table: dict[str, T], source: str, target: str) -> None:
+def _move[T](table: dict[str, T], source: str, target: str) -> None:
     inside = source + "/"
     for path in [path for path in table if path == source or path.startswith(inside)]:
         table[target + path[len(source) :]] = table.pop(path)

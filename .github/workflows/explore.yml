@@ -20,6 +20,6 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - run: python -m pip install -e '.[test]' -c tests/constraints.txt
       - run: python -m tests.simulator.explorer --seconds 1800

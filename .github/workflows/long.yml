@@ -42,11 +42,11 @@ jobs:
           fetch-depth: 0 # tests/upgrade runs the tests of the latest release
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11" # the oldest allowed dependencies have no wheels for later ones
+          python-version: "3.15"
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces, mounts or Podman would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}

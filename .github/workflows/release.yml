@@ -25,7 +25,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - name: Check that the tag names the version
         run: diff <(echo "${GITHUB_REF_NAME#v}") <(python -c 'import kavka; print(kavka.__version__)')
       - name: Make the README's pictures and links absolute, for PyPI's page
@@ -92,11 +92,11 @@ jobs:
           fetch-depth: 0 # for the tests of the previous release
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces or mounts would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}

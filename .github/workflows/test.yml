@@ -23,7 +23,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [ubuntu-24.04, macos-15, windows-2025]
-        python: ["3.11", "3.12", "3.13", "3.14", "3.15"]
+        python: ["3.15"]
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
@@ -41,7 +41,7 @@ jobs:
       - uses: actions/checkout@v5
       # confluent-kafka has no wheel for musl, so Kavka's own commands serve as the client.
       - run: |
-          docker run --rm --interactive --volume "$PWD:/source" python:3.14-alpine sh -eu <<'SCRIPT'
+          docker run --rm --interactive --volume "$PWD:/source" python:3.15-alpine sh -eu <<'SCRIPT'
           pip install /source
           kavka serve &
           until kavka topics --list </dev/null; do sleep 1; done
@@ -57,11 +57,11 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-python@v6
         with:
-          python-version: "3.11"
+          python-version: "3.15"
       - uses: actions/setup-java@v5
         with:
           distribution: temurin
-          java-version: "17"
+          java-version: "25"
       - run: chmod o+x "$HOME" # root in a user namespace has no rights to the runner's files
       # Without root, the tests that need namespaces or mounts would be skipped.
       - run: sudo env "PATH=$PATH" bash .ci/run

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.brokers import Broker, BrokerFactory, Kavka, environment, erase
 from bench.measure import cpu_seconds, pinned_apart, warm_memory
@@ -46,8 +46,6 @@ began = time.process_time()
 from kavka.testing import Kavka
 print(time.process_time() - began)
 """
-
-T = TypeVar("T")
 
 
 def run(run: Run) -> None:
@@ -128,7 +126,7 @@ def _cpu_of_wide_requests(broker: Broker, client: Client) -> float:
 ROWS: Final = {"start": _compare_starts, "import": _compare_imports, "requests": _compare_requests}
 
 
-def _ratio(measure: Callable[[T], float], both: Sequence[T], factor: int = 1) -> float:
+def _ratio[T](measure: Callable[[T], float], both: Sequence[T], factor: int = 1) -> float:
     ratios = []
     for number in range(factor * PAIRS):
         found = {at: measure(both[at]) for at in ((0, 1), (1, 0))[number % 2]}

@@ -4,7 +4,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.measure import until
 from bench.state.site import PREFIX, TIMEOUT, Site
@@ -18,7 +18,6 @@ from kavka.protocol.records.record import Record
 from kavka.protocol.schema import Message
 
 Occasions = Mapping[str, Callable[[], object]]
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 GROUP_KEY: Final = 0
 TRANSACTION_KEY: Final = 1
@@ -103,7 +102,7 @@ class Kind(ABC):
         request = k16.ListGroupsRequest(states_filter=list(states))
         return self.site.client.call(request, k16.ListGroupsResponse, 5)
 
-    def call_all(
+    def call_all[ResponseT: Message](
         self, requests: Iterable[Message], response_class: type[ResponseT], version: int
     ) -> Iterator[ResponseT]:
         """Send many small requests without waiting for each, and yield their responses."""

@@ -3,7 +3,7 @@
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from kavka.protocol.errors import MalformedFrame
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
@@ -16,9 +16,6 @@ if TYPE_CHECKING:
     from kavka.broker.cluster.peers import Peers
     from kavka.replication.metadata import MetadataCache
 
-R = TypeVar("R", bound=Message)
-DestinationT = TypeVar("DestinationT", bound=Hashable)
-ItemT = TypeVar("ItemT")
 
 log = get_logger("kavka.cluster")
 
@@ -34,7 +31,7 @@ class InterBrokerClient:
         self._connecting: dict[int, asyncio.Lock] = {}
         self._failures: dict[int, BrokerUnavailable] = {}  # of the last failed attempt to connect
 
-    async def send(
+    async def send[R: Message](
         self,
         broker_id: int,
         request: Message,
@@ -101,7 +98,7 @@ class InterBrokerClient:
             return client
 
 
-class _Batch(Generic[ItemT]):
+class _Batch[ItemT]:
     __slots__ = ("items", "size")
 
     def __init__(self) -> None:
@@ -109,7 +106,7 @@ class _Batch(Generic[ItemT]):
         self.size = 0
 
 
-class BatchingSender(Generic[DestinationT, ItemT]):
+class BatchingSender[DestinationT: Hashable, ItemT]:
     """Queues of items by destination, which are passed to ``send`` in batches.
 
     Items that are added in the same event loop iteration share a batch, until it reaches

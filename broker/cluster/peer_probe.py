@@ -37,6 +37,6 @@ async def _responds(peers: "Peers", metadata: "MetadataCache", broker_id: int) -
             with closing(await peers.connect(address)) as client:
                 # The kernel also accepts connections for a frozen process.
                 await client.send(ApiVersionsRequest(), ApiVersionsResponse, version=0)
-    except (BrokerUnavailable, KafkaError, MalformedFrame, TimeoutError):
+    except BrokerUnavailable, KafkaError, MalformedFrame, TimeoutError:
         return False
     return True

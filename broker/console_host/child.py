@@ -159,7 +159,7 @@ class ManagementProcess:
     def _on_control(self) -> None:
         try:
             message, descriptors, _, _ = socket.recv_fds(self._control, _MESSAGE_BYTES, 1)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         except OSError:
             message, descriptors = b"", []

@@ -153,7 +153,7 @@ async def write(
                     if version != ANY_VERSION:
                         raise
                     await _create(store, parent, path, data)
-        except (BadVersion, NodeExists, NoNode):
+        except BadVersion, NodeExists, NoNode:
             raise KafkaError(
                 ErrorCode.INVALID_UPDATE_VERSION, "The console entry was changed by another request"
             ) from None

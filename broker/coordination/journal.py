@@ -16,7 +16,7 @@ log, and is normally replicated later. Two rules follow:
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.broker.coordination.state_log import StateLog, write_error
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -30,10 +30,10 @@ from kavka.protocol.records.batch import (
 from kavka.protocol.records.record import Header, Record
 from kavka.runtime.clock import Clock
 
-KeyValue: TypeAlias = tuple[bytes, bytes | None]
+type KeyValue = tuple[bytes, bytes | None]
 """A record's key and value. A null value is a tombstone."""
 
-KeyValueHeaders: TypeAlias = tuple[bytes, bytes | None, tuple[Header, ...]]
+type KeyValueHeaders = tuple[bytes, bytes | None, tuple[Header, ...]]
 
 OVERDUE_ERRORS: Final = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND)
 """The errors of a wait for replication after which the batch is still in the leader's log."""

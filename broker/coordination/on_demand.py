@@ -9,7 +9,7 @@ That import needs descriptors. If an election finds none, the creation is retrie
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.coordination.shortages import is_shortage, retry_seconds
 from kavka.runtime.loggers import get_logger
@@ -44,10 +44,7 @@ class CoordinatorLifecycle(Protocol):
         """Handle losing the leadership of a partition of the coordinator's topic."""
 
 
-C = TypeVar("C", bound=CoordinatorLifecycle)
-
-
-class OnDemandCoordinator(Generic[C]):
+class OnDemandCoordinator[C: CoordinatorLifecycle]:
     """Holder of a coordinator that is created by calling ``make`` on first use."""
 
     def __init__(self, make: Callable[[], C]) -> None:

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
 from struct import unpack
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kavka.broker.coordination.replay import StateReplay
 from kavka.broker.coordination.shortages import is_shortage, retry_seconds
@@ -61,11 +61,7 @@ class OwnedPartition:
         self.has_met_shortage = False  # while loading
 
 
-P = TypeVar("P", bound=OwnedPartition)
-R = TypeVar("R", bound=StateReplay)
-
-
-class _Load(Generic[P, R]):
+class _Load[P: OwnedPartition, R: StateReplay]:
     """The progress of loading one partition."""
 
     __slots__ = ("began", "offset", "owned", "replay", "shortages")
@@ -78,7 +74,7 @@ class _Load(Generic[P, R]):
         self.offset = 0  # next offset to read
 
 
-class PartitionOwnership(Generic[P, R]):
+class PartitionOwnership[P: OwnedPartition, R: StateReplay]:
     """The partitions of a coordinator's internal topic that this broker leads, and their loader.
 
     ``new_partition`` creates a partition object from its index and leader epoch. ``new_replay``

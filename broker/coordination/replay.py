@@ -12,7 +12,7 @@ write to the topic. Such records are skipped, so that they cannot make the parti
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from itertools import islice
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config import limits
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -32,8 +32,8 @@ from kavka.protocol.records.record import long_varint
 _MAGIC_V2: Final = 2
 _NO_HEADERS: Final = b"\0"
 
-_Record: TypeAlias = tuple[int, bytes | None, bytes]  # offset, value and encoded headers
-_Latest: TypeAlias = dict[bytes, _Record]
+type _Record = tuple[int, bytes | None, bytes]  # offset, value and encoded headers
+type _Latest = dict[bytes, _Record]
 """The latest record of each key, in the order in which the records took effect."""
 
 
@@ -92,7 +92,7 @@ class StateReplay(ABC):
                 try:
                     limit = limits.DECOMPRESSED_BATCH_BYTES_MAX
                     self._feed_records(records_payload(data, position, header, limit), header)
-                except (KafkaError, IndexError):
+                except KafkaError, IndexError:
                     self.unknown_records += 1
             next_offset = header.base_offset + header.last_offset_delta + 1
         return next_offset

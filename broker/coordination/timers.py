@@ -9,7 +9,7 @@ nothing is due yet.
 import asyncio
 import heapq
 from collections.abc import Callable, KeysView
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 from kavka.runtime.clock import Clock
 
@@ -27,7 +27,7 @@ class TimerHandle(Protocol):
 CallLater = Callable[[float, Callable[[], None]], TimerHandle]
 """Signature of ``loop.call_later``: a delay in seconds and a callback without arguments."""
 
-Offload: TypeAlias = Callable[[Callable[[], int], Callable[[int | BaseException], None]], None]
+type Offload = Callable[[Callable[[], int], Callable[[int | BaseException], None]], None]
 """A function that runs work in a thread, and passes the result or exception to a callback.
 
 The callback runs on the event loop.

@@ -6,11 +6,11 @@ on a busy machine, and simulations divide the work as a real broker does.
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.broker.coordination.timers import CallLater, TimerHandle
 
-Job: TypeAlias = Iterator[int]
+type Job = Iterator[int]
 """Work that yields the cost of each step. Examining one item costs 1, or about a microsecond."""
 
 RECORD_COST: Final = 10  # for writing one record

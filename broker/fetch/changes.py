@@ -9,7 +9,7 @@ only when its partition is read. For a consumer, it merely limits the harm of a 
 """
 
 from collections.abc import Sequence
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kavka.replication.partitions.partition import Partition
 from kavka.replication.partitions.purgatory import KeyGroup, Purgatory
@@ -18,15 +18,13 @@ FOLLOWER_FULL_READ_SECONDS: Final = 0.25
 FULL_READ_SECONDS: Final = 30.0
 TRACKED_PARTITIONS_MIN: Final = 9
 
-Entry = TypeVar("Entry")
-
 
 def is_wide(partitions: int) -> bool:
     """Return whether so many partitions are tracked faster than read, even if some are busy."""
     return partitions >= TRACKED_PARTITIONS_MIN
 
 
-class FetchChanges(Generic[Entry]):
+class FetchChanges[Entry]:
     """The entries that a client's next read must include."""
 
     __slots__ = (

@@ -8,7 +8,7 @@ and otherwise in a thread. Further reads happen on the event loop, which owns th
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.broker.fetch.model import FetchOptions, FetchServices, PartitionRead
 from kavka.broker.fetch.reader import error_for, read_partitions
@@ -33,7 +33,7 @@ log = get_logger("kavka.fetch")
 
 INLINE_DECRYPTION_BYTES_MAX: Final = 1 << 14  # half a millisecond if the batches are tiny
 
-_Converted: TypeAlias = tuple[bytes, int] | ErrorCode
+type _Converted = tuple[bytes, int] | ErrorCode
 """A read's converted records and the offset that follows its last batch, or an error."""
 
 

@@ -5,7 +5,7 @@ count may be too high, which costs a read, but never too low, which would delay 
 """
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.fetch.followers import has_stale_log_start, is_behind
 from kavka.broker.fetch.model import FetchOptions, FetchResult, FetchServices
@@ -26,8 +26,6 @@ MUST_READ: Final = 1 << 31
 
 _SAMPLE_STEP: Final = 8  # a sample takes one in so many changed partitions
 
-P = TypeVar("P", bound=Hashable)
-
 
 class CountServices(AuthorizerProvider, Protocol):
     """The parts of the broker that can outdate a count."""
@@ -36,7 +34,7 @@ class CountServices(AuthorizerProvider, Protocol):
     metadata: "MetadataCache"
 
 
-class ByteCount(Generic[P]):
+class ByteCount[P: Hashable]:
     """An upper bound on the bytes that the partitions of a Fetch or ShareFetch have available."""
 
     __slots__ = ("_broker", "_conditions", "_request", "_sizes", "missing")

@@ -14,7 +14,7 @@ from functools import cache
 from itertools import compress
 from operator import not_
 from struct import Struct
-from typing import TYPE_CHECKING, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from kavka.broker.fetch.sessions import (
     INITIAL_EPOCH,
@@ -44,7 +44,7 @@ _OTHER_BYTES_MAX: Final = 256  # of a request without its topics
 _ITEMS_PER_FETCH: Final = 4  # the fixed memory of a repeated fetch, counted in partitions
 _SPLIT_MAX: Final = 128  # partitions per call, which bounds the cache of splitters
 
-_Fields: TypeAlias = tuple[int, int, int, int, int, int]
+type _Fields = tuple[int, int, int, int, int, int]
 """A partition's index, leader epoch, offset, last fetched epoch, byte limit and count of tags."""
 
 # The log start offset is skipped, because only followers report it.
@@ -123,7 +123,7 @@ class RepeatedFetch:
         self._last = None
         try:
             self.context.listing = self._list(data)
-        except (_Different, LookupError, MalformedFrame):
+        except _Different, LookupError, MalformedFrame:
             return False
         self._last = data
         return True

@@ -18,7 +18,7 @@ import random
 from collections.abc import Iterator
 from itertools import count
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.fetch.changes import FetchChanges
 from kavka.config.limits import FETCH_SESSION_PARTITIONS_MAX
@@ -39,7 +39,7 @@ _MAX_EPOCH: Final = 2**31 - 1
 _orders: Final = count()
 _BY_ORDER: Final = attrgetter("order")
 
-TopicKey: TypeAlias = str | bytes  # name up to Fetch v12, topic id from v13 on
+type TopicKey = str | bytes  # name up to Fetch v12, topic id from v13 on
 
 
 class FetchPartition:
@@ -79,7 +79,7 @@ class FetchPartition:
         self.request_bytes = self.idle_response = b""
 
 
-PartitionMap: TypeAlias = dict[tuple[TopicKey, int], FetchPartition]
+type PartitionMap = dict[tuple[TopicKey, int], FetchPartition]
 
 
 class FetchSession:

@@ -20,7 +20,7 @@ The next coordinator rebuilds it from the markers of ``deletion_markers.py``.
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.state_log import commit_error
@@ -77,7 +77,7 @@ _TOMBSTONES_PER_BATCH: Final = 1_000
 _RETRY_SECONDS: Final = 1.0
 _ITEMS_PER_STEP: Final = 200  # groups plus offsets
 
-_Selected: TypeAlias = tuple[AnyGroup, Collection[TopicPartition]]
+type _Selected = tuple[AnyGroup, Collection[TopicPartition]]
 
 
 class _Removal(NamedTuple):

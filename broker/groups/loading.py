@@ -5,7 +5,7 @@ effect only when its commit marker is read. Whether it overrides another commit 
 position of the offset record, not on the position of the marker.
 """
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kavka.broker.coordination.ownership import OwnedPartition
 from kavka.broker.coordination.replay import StateReplay
@@ -122,7 +122,7 @@ class GroupReplay(StateReplay):
         return group
 
 
-AnyGroup: TypeAlias = ClassicGroup | ConsumerGroup
+type AnyGroup = ClassicGroup | ConsumerGroup
 
 
 class GroupPartition(OwnedPartition):

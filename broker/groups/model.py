@@ -8,7 +8,7 @@
 
 from collections.abc import Callable
 from enum import StrEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode
 
@@ -144,8 +144,8 @@ class LeavingMember(NamedTuple):
     reason: str | None = None
 
 
-JoinCallback: TypeAlias = Callable[[JoinResult], None]
-SyncCallback: TypeAlias = Callable[[SyncResult], None]
+type JoinCallback = Callable[[JoinResult], None]
+type SyncCallback = Callable[[SyncResult], None]
 
 
 class MemberDescription(NamedTuple):

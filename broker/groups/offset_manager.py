@@ -1,7 +1,7 @@
 """Offset commits and offset fetches (Kafka's ``OffsetMetadataManager``)."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.broker.coordination.journal import Journal, KeyValueHeaders, TransactionalProducer
 from kavka.broker.coordination.state_log import commit_error
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.groups")
 
-PartitionErrors: TypeAlias = dict[TopicPartition, ErrorCode]
+type PartitionErrors = dict[TopicPartition, ErrorCode]
 
 ACKS_ALL: Final = -1
 

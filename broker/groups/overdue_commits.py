@@ -9,17 +9,16 @@ That leaves at most two for each group and partition: one that is awaited, and o
 
 from collections.abc import Iterable
 from functools import partial
-from typing import TypeAlias
 
 from kavka.broker.coordination.journal import Journal
 from kavka.broker.groups.offsets.committed import CommittedOffset, GroupOffsets
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
 
-PlacedCommit: TypeAlias = tuple[TopicPartition, CommittedOffset, int]
+type PlacedCommit = tuple[TopicPartition, CommittedOffset, int]
 """A partition, its committed offset, and the position of that record in the log."""
 
-_Commits: TypeAlias = dict[tuple[GroupOffsets, TopicPartition], tuple[CommittedOffset, int]]
+type _Commits = dict[tuple[GroupOffsets, TopicPartition], tuple[CommittedOffset, int]]
 
 
 class OverdueCommits:

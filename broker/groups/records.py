@@ -82,7 +82,7 @@ def read_topic_id(headers: bytes) -> bytes:
     """Return the topic id in an offset record's headers, which is zero if they have none."""
     try:
         return dict(parse_headers(headers)).get(_TOPIC_ID_HEADER) or ZERO_UUID
-    except (KafkaError, IndexError):
+    except KafkaError, IndexError:
         return ZERO_UUID  # the offset itself is still valid
 
 

@@ -1,7 +1,7 @@
 """Start offsets and lag of share groups (KIP-1226)."""
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kavka.broker.groups.consumer.member import by_topic
 from kavka.broker.groups.consumer.topics import TopicSource
@@ -10,7 +10,7 @@ from kavka.broker.share.state.model import UNKNOWN, Persister, SharePartitionKey
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 
-EndOffsets: TypeAlias = Callable[
+type EndOffsets = Callable[
     [Collection[TopicPartition]], Awaitable[Mapping[TopicPartition, int | KafkaError]]
 ]
 """Function that returns the high watermarks of partitions, wherever their leaders are."""

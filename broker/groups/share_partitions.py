@@ -8,7 +8,7 @@ initialization would undo a reset or a deletion.
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kavka.broker.groups.consumer.member import PartitionSet, TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
@@ -22,7 +22,7 @@ from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.groups")
 
-Spawn: TypeAlias = Callable[[Coroutine[Any, Any, None]], None]
+type Spawn = Callable[[Coroutine[Any, Any, None]], None]
 """Function that runs a coroutine in the background."""
 
 _RETRY_SECONDS: Final = 2.0  # minimum delay after a failed initialization

@@ -7,7 +7,7 @@ for the original client. A single broker thus enforces the cluster's limits.
 
 from collections.abc import Callable, Coroutine
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kavka.broker.requests.forwarded import AdminClientConnection, ForwardedConnection
 from kavka.broker.requests.request import THROTTLE_EXEMPT
@@ -24,15 +24,13 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.cluster")
 
-B = TypeVar("B", bound=Message)
-R = TypeVar("R")
 
 _INFORM_SECONDS: Final = 1.0
 
-_Handler = Callable[["Broker", "Request", B], Coroutine[Any, Any, R]]
+type _Handler[B: Message, R] = Callable[[Broker, Request, B], Coroutine[Any, Any, R]]
 
 
-def served_by_controller(handle: _Handler[B, R]) -> _Handler[B, R | bytes]:
+def served_by_controller[B: Message, R](handle: _Handler[B, R]) -> _Handler[B, R | bytes]:
     """Make a handler forward its request, unless this broker is the controller.
 
     A client that its listener bars is not forwarded: the handler denies all that it asks for. If no

@@ -4,7 +4,7 @@ Both group types have the same assignments, epochs and permissions.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.broker.groups.consumer.member import (
     LEAVE_EPOCH,
@@ -38,12 +38,6 @@ class _DescribedGroup(Protocol):
     authorized_operations: int
 
 
-GroupT = TypeVar("GroupT", bound=_DescribedGroup)
-ResponseT = TypeVar(
-    "ResponseT", bound="heartbeat.ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse"
-)
-
-
 def heartbeat_denial(
     broker: "Broker", request: "Request", group_id: str, topics: Iterable[str] | None
 ) -> ErrorCode | None:
@@ -55,7 +49,9 @@ def heartbeat_denial(
     return None
 
 
-def heartbeat_response(
+def heartbeat_response[
+    ResponseT: "heartbeat.ConsumerGroupHeartbeatResponse | ShareGroupHeartbeatResponse"
+](
     response_class: type[ResponseT], outcome: HeartbeatOutcome, interval_ms: Callable[[int], int]
 ) -> ResponseT:
     """Return a heartbeat's response. ``interval_ms`` is called with the epoch of a member."""
@@ -76,7 +72,7 @@ def heartbeat_response(
     return response
 
 
-def describe_each(
+def describe_each[GroupT: _DescribedGroup](
     broker: "Broker",
     request: "Request",
     group_ids: Iterable[str],

@@ -38,12 +38,11 @@ from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
-    from typing import TypeAlias
 
     from kavka.broker.context import Broker
     from kavka.broker.requests.request import Request
 
-    Codes: TypeAlias = Mapping[TopicPartition, ErrorCode]
+    type Codes = Mapping[TopicPartition, ErrorCode]
 
 _FIRST_WITH_FENCED = 2
 _FIRST_WITH_MANY = 4

@@ -10,7 +10,7 @@ Versions:
 * v3: Adds users as a resource type (KIP-373).
 """
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kavka.audit.log import audit, audit_in_steps
 from kavka.broker.requests.time_slicing import SlicedWork
@@ -39,9 +39,9 @@ if TYPE_CHECKING:
     )
     from kavka.broker.security.acl.store import AclStore
 
-_ResultsByAcl: TypeAlias = "dict[AclBinding, list[DeleteAclsFilterResult]]"
-_Selections: TypeAlias = "list[tuple[AclBindingFilter, DeleteAclsFilterResult]]"
-_Removal: TypeAlias = "tuple[frozenset[AclEntry], KafkaError | None]"
+type _ResultsByAcl = dict[AclBinding, list[DeleteAclsFilterResult]]
+type _Selections = list[tuple[AclBindingFilter, DeleteAclsFilterResult]]
+type _Removal = tuple[frozenset[AclEntry], KafkaError | None]
 
 
 async def handle(

@@ -16,7 +16,7 @@ loggers (KIP-412) and groups (KIP-848) were added after Kafka 2.3 and are availa
 import asyncio
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.config_changes import ConfigResourceType, require_this_broker
 from kavka.broker.config_describer import ConfigEntry, ConfigSource
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 _READS_AT_ONCE: Final = 50
 
-_Entries: TypeAlias = Callable[[], list[ConfigEntry]]
+type _Entries = Callable[[], list[ConfigEntry]]
 """A function that computes a resource's entries, which takes too long for a whole batch at once."""
 
 

@@ -9,7 +9,7 @@ Versions:
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
-from typing import TYPE_CHECKING, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.audit.log import audit_in_steps
 from kavka.broker.config_changes import ConfigResourceType, collect_overrides
@@ -36,9 +36,6 @@ class _Resource(Protocol):
     resource_name: str
 
 
-ResourceT = TypeVar("ResourceT", bound=_Resource)
-
-
 async def handle(
     broker: "Broker", request: "Request", body: AlterConfigsRequest
 ) -> AlterConfigsResponse:
@@ -57,7 +54,7 @@ async def handle(
     return AlterConfigsResponse(responses=responses)
 
 
-async def alter_each(
+async def alter_each[ResourceT: _Resource](
     broker: "Broker",
     request: "Request",
     resources: Sequence[ResourceT],

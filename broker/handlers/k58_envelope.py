@@ -63,7 +63,7 @@ def handle(
         return connection.serve(frame, broker.loop)
     except StaleConnection:
         raise
-    except (MalformedFrame, Disconnect):
+    except MalformedFrame, Disconnect:
         return EnvelopeResponse(error_code=ErrorCode.INVALID_REQUEST)
 
 

@@ -47,7 +47,9 @@ def handle(
     return ListTransactionsResponse(
         error_code=listing.error,
         unknown_state_filters=listing.unknown_states,
-        transaction_states=lazy_array(len(names), lambda: map(_listed, names, images)),
+        transaction_states=lazy_array(
+            len(names), lambda: map(_listed, names, images, strict=False)
+        ),
     )
 
 

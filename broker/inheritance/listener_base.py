@@ -14,7 +14,7 @@ async def read(store: MetadataStore, broker_id: int) -> dict[str, str] | None:
     try:
         data, _ = await store.get(_path(broker_id))
         return znodes.decode_config(_path(broker_id), data) or None
-    except (NoNode, znodes.BadNode):
+    except NoNode, znodes.BadNode:
         return None
 
 

@@ -58,7 +58,7 @@ async def read(store: MetadataStore, broker_id: int) -> dict[str, str]:
     try:
         data, _ = await store.get(path)
         return znodes.decode_config(path, data)
-    except (NoNode, znodes.BadNode):
+    except NoNode, znodes.BadNode:
         return {}
 
 

@@ -108,7 +108,7 @@ def _decode(data: bytes) -> ClusterList | None:
         brokers = list(map(int, body["brokers"]))
         absent = list(map(int, body.get("absent", ())))
         return ClusterList(body["principals"], brokers, absent)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
 
 

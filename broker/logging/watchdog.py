@@ -100,7 +100,7 @@ def _stack_of(thread: int, file: IO[bytes]) -> str:
     faulthandler.dump_traceback(file)
     file.seek(0)
     stacks = file.read().decode(errors="replace")
-    # The heading goes on in a way that depends on Python's version: 3.14 adds the thread's name.
+    # The heading goes on with the thread's name.
     own = re.search(rf"(?m)^Thread 0x0*{thread:x} .*\n((?:  .*\n)*)", stacks)
     calls = re.findall(_CALL, own[1]) if own else []
     return " < ".join(

@@ -3,7 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.broker.network.response_budget import Client, ResponseBudget
 from kavka.broker.network.scheduler import Scheduler
@@ -34,11 +34,7 @@ class Channel(Client, Protocol):
         """Send the responses that are ready."""
 
 
-ChannelT = TypeVar("ChannelT", bound=Channel)
-ServiceT = TypeVar("ServiceT")
-
-
-class ConnectionContext(Generic[ChannelT, ServiceT]):
+class ConnectionContext[ChannelT: Channel, ServiceT]:
     """The resources that a connection uses but does not own. Owned by the event loop."""
 
     service: ServiceT  # of new connections

@@ -6,7 +6,7 @@ handled. Any other request is dropped, because its client has seen it fail and m
 
 import errno
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kavka.protocol import codec, headers
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from kavka.broker.network.responses import Pending
     from kavka.broker.network.writer import EncodedResponse
 
-ConnectionT = TypeVar("ConnectionT")
 
 _PEER_GONE: Final = (
     errno.ECONNABORTED,
@@ -45,7 +44,7 @@ def expects_response(key: int, version: int, body: memoryview) -> bool:
     return codec.decode(ProduceRequest, body, version).acks != 0
 
 
-class WithoutResponses(Generic[ConnectionT]):
+class WithoutResponses[ConnectionT]:
     """The service of a connection that can no longer send, but may have unread requests."""
 
     def __init__(

@@ -5,7 +5,7 @@ import math
 import socket
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.network import lanes
 from kavka.broker.network.admission import Admission, Rejection
@@ -31,11 +31,11 @@ _OUT_OF_RESOURCES: Final = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENO
 _RETRY_ACCEPT_SECONDS: Final = 0.5
 _V4_IN_V6: Final = "::ffff:"
 
-AuthenticatorFactory: TypeAlias = "Callable[[Connection], Service]"
+type AuthenticatorFactory = Callable[[Connection], Service]
 """Creates the service that handles a SASL connection until its client has authenticated."""
 
 
-OpenSocket: TypeAlias = Callable[[int, int], socket.socket]
+type OpenSocket = Callable[[int, int], socket.socket]
 """Creates a socket, given its family and type."""
 
 
@@ -221,7 +221,7 @@ class Listener:
                 return
             try:
                 sock, address = listening.accept()
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return
             except OSError as error:
                 if error.errno in _OUT_OF_RESOURCES:

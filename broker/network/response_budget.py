@@ -9,7 +9,7 @@ turn, and connections that do not read their responses are closed. Followers nev
 """
 
 from collections.abc import Callable
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Protocol
 
 from kavka.config.limits import (
     CONVERTED_FETCH_BYTES_MAX,
@@ -30,10 +30,7 @@ class Client(Protocol):
         """A counter that grows as the client reads responses that did not fit its socket."""
 
 
-ClientT = TypeVar("ClientT", bound=Client)
-
-
-class ResponseBudget(Generic[ClientT]):
+class ResponseBudget[ClientT: Client]:
     """The memory of unsent responses, and the fetches that wait for it. Owned by the event loop.
 
     A response may begin whenever any memory is left, so a batch of any size can be delivered.

@@ -9,14 +9,14 @@ A connection sends responses in request order, whatever order they complete in.
 """
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from kavka.protocol.schema import Buffer, Message
     from kavka.storage.log.fetch_slice import FetchSlice
 
-Part: TypeAlias = "Buffer | FetchSlice"
-Response: TypeAlias = "Message | Raw | bytes | None"
+type Part = Buffer | FetchSlice
+type Response = Message | Raw | bytes | None
 
 
 class Disconnect(Exception):

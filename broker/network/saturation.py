@@ -2,11 +2,11 @@
 
 from collections import Counter, deque
 from collections.abc import Callable
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.config.limits import SATURATION_CLIENTS_MAX
 
-ClientName: TypeAlias = tuple[str, str, str]
+type ClientName = tuple[str, str, str]
 """A principal, a client id and a host. Connections with the same name are counted together."""
 
 WINDOW_SECONDS: Final = 10

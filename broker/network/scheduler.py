@@ -18,15 +18,13 @@ from collections.abc import Callable
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from kavka.broker.network import lanes
 from kavka.broker.network.saturation import ClientName, Saturation
 from kavka.runtime.time_slicing import SLICE_SECONDS, SlicedWork, run_slice
 
-T = TypeVar("T")
-
-Turn: TypeAlias = Callable[[float], None]
+type Turn = Callable[[float], None]
 """Does some work, and stops at the first opportunity after the given monotonic time."""
 
 BUDGET_SECONDS: Final = 0.003  # for the turns of one iteration
@@ -114,7 +112,7 @@ class Scheduler:
         heappush(self._queue, (due, number, lane, account, turn))
         self._schedule()
 
-    async def complete(self, work: SlicedWork[T]) -> T:
+    async def complete[T](self, work: SlicedWork[T]) -> T:
         """Run the generator ``work`` to its end, one slice per turn, and return its result."""
         account = Account(lanes.LONG_REQUESTS, SLICE_SECONDS)
         result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
@@ -123,7 +121,7 @@ class Scheduler:
             self.enqueue(account, turn)
         return await result
 
-    def _run_slice(
+    def _run_slice[T](
         self, account: Account, work: SlicedWork[T], result: asyncio.Future[T], deadline: float
     ) -> None:
         if result.cancelled():

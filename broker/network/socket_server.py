@@ -4,7 +4,7 @@ import asyncio
 import heapq
 import socket
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network.admission import (
     Admission,
@@ -57,8 +57,8 @@ _ADMISSION_SETTINGS: Final = (
 )
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
-TlsFactory: TypeAlias = "Callable[[Endpoint], TlsSettings]"
-Wrapper: TypeAlias = Callable[[Service], Service]
+type TlsFactory = Callable[[Endpoint], TlsSettings]
+type Wrapper = Callable[[Service], Service]
 
 
 def _unwrapped(service: Service) -> Service:

@@ -9,21 +9,19 @@ are sent with ``sendfile``.
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, TypeIs, cast
 
 from kavka.broker.network.responses import Disconnect, Pending
 from kavka.config.limits import TLS_CHUNK_BYTES
 from kavka.runtime import platform
 
 if TYPE_CHECKING:
-    from typing_extensions import TypeIs
-
     from kavka.broker.network.responses import Part
     from kavka.broker.statistics.counters import ListenerTraffic
     from kavka.protocol.schema import Buffer
     from kavka.storage.log.fetch_slice import FetchSlice
 
-EncodedResponse: TypeAlias = "bytes | list[Part] | None"
+type EncodedResponse = bytes | list[Part] | None
 """A response as it is sent: one bytes object, a list of parts, or None for no response."""
 
 SEGMENT_TRUNCATED: Final = "a log segment was truncated while a response was being sent from it"
@@ -253,7 +251,7 @@ class ResponseWriter:
         data = ready[0] if len(ready) == 1 else b"".join(ready)
         try:
             sent = self._socket.send(data)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             sent = 0
         self._traffic.bytes_out += sent
         if sent == len(data):
@@ -274,7 +272,7 @@ class ResponseWriter:
                     sent = self._send_buffers()
                 else:
                     sent = self._send_slice(head, budget)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return False
             self._traffic.bytes_out += sent
             self.bytes_sent += sent

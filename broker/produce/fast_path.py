@@ -15,7 +15,7 @@ that both paths give the same responses and logs; ``python -m bench fast-path`` 
 from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from struct import Struct
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.broker.network import lanes
 from kavka.broker.produce.cold_tails import PERIOD_MS, cold_tail
@@ -149,7 +149,7 @@ def _flexible_records(view: memoryview, at: int, end: int) -> memoryview:
     return view[start:stop]
 
 
-_Waiting: TypeAlias = list[tuple[Pending, int, HeaderFields]]
+type _Waiting = list[tuple[Pending, int, HeaderFields]]
 """The pending responses to requests appended together, with their base offsets and headers."""
 
 
@@ -191,7 +191,7 @@ class _Target:
         self.waiting: _Waiting = []  # responses that wait for the append's acknowledgement
 
 
-_TakenRequest: TypeAlias = tuple[_Target, int, HeaderFields, memoryview, int, int]
+type _TakenRequest = tuple[_Target, int, HeaderFields, memoryview, int, int]
 """A request that the fast path has accepted but not appended yet.
 
 The fields are its target partition, correlation id and batch header, the receive buffer, and the

@@ -1,17 +1,17 @@
 """The limits and usage of one type of client quota (Kafka's ``ClientQuotaManager``)."""
 
 from collections.abc import Callable
-from typing import Final, Generic
+from typing import Final
 
 from kavka.broker.quotas.entities import ClientEntity, candidates
-from kavka.broker.quotas.usage import C, QuotaUsage, QuotaWindow, UsageTable
+from kavka.broker.quotas.usage import QuotaUsage, QuotaWindow, UsageTable
 from kavka.replication.znodes import sanitize
 from kavka.runtime.name_cache import NameCache, ShortKey, short_key
 
 _CLIENTS_CACHED_MAX: Final = 10_000
 
 
-class Meter(Generic[C]):
+class Meter[C]:
     """A client's quota limit and its usage so far.
 
     Clients that share a quota, such as all clients of one user, also share the usage.
@@ -24,7 +24,7 @@ class Meter(Generic[C]):
         self.limit = limit
 
 
-class ClientQuota(Generic[C]):
+class ClientQuota[C]:
     """The limits of one quota type by entity, and the usage recorded against those limits.
 
     ``limit_by_default`` applies to clients that have no quota of their own; None means no limit.

@@ -101,7 +101,7 @@ def canonical(address: str) -> str | None:
     for family in (socket.AF_INET, socket.AF_INET6):
         try:
             return socket.inet_ntop(family, socket.inet_pton(family, address))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
     return None
 

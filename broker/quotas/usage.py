@@ -1,7 +1,7 @@
 """Quota usage per client or address, with expiry of idle entries."""
 
 from collections.abc import Callable, Hashable
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from kavka.replication.partitions.rate import Rate
 
@@ -18,9 +18,6 @@ if clients keep using new client ids and addresses.
 _SWEEP_SECONDS: Final = 60.0
 _EARLY_SWEEP_SECONDS: Final = 1.0
 _SWEPT_PER_STEP: Final = 25_000
-
-K = TypeVar("K", bound=Hashable)
-C = TypeVar("C")  # the counter type: a rate or a token bucket
 
 
 class QuotaWindow:
@@ -49,7 +46,7 @@ class QuotaWindow:
         return Rate(self.samples, self.seconds, now)
 
 
-class QuotaUsage(Generic[C]):
+class QuotaUsage[C]:  # C is the counter type: a rate or a token bucket
     """The usage counter of the clients that share one quota, and when the counter was last used."""
 
     __slots__ = ("counter", "last_used")
@@ -59,7 +56,7 @@ class QuotaUsage(Generic[C]):
         self.last_used = now
 
 
-class UsageTable(Generic[K, C]):
+class UsageTable[K: Hashable, C]:
     """Usage by key. Entries are created on first use and expire when idle."""
 
     def __init__(self, make: Callable[[float], C], window: QuotaWindow) -> None:

@@ -12,7 +12,7 @@ A sync is a transaction, so a request that never gets that far, such as a denied
 import asyncio
 import math
 from collections.abc import Callable, Coroutine
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kavka.broker.requests.forwarded import AdminClientConnection
 from kavka.broker.requests.request import Disconnect
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from kavka.replication.store.base import MetadataStore
     from kavka.runtime.clock import Clock
 
-T = TypeVar("T")
 
 _REASON: Final = "the broker has lost its registration since the connection was opened"
 
@@ -76,7 +75,7 @@ class AdminFence:
         if not await self._is_current(connection):
             raise StaleConnection(_REASON)
 
-    async def guard(
+    async def guard[T](
         self, connection: "Connection", handle: Callable[[], Coroutine[Any, Any, T]]
     ) -> T:
         """Run a handler, which may use the store only after a sync, and if the registration stands.

@@ -8,13 +8,10 @@ import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from time import sleep
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 from kavka.config.limits import CONCURRENT_CONVERSIONS_MAX
 from kavka.protocol.records.budget import Budget, OverBudget
-
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 
 INLINE_BYTES_MAX: Final = 192 * 1024  # per iteration of the event loop; about 2 ms
 TRIP_SECONDS: Final = 0.02  # after which other requests get the thread
@@ -36,7 +33,7 @@ class Conversions:
         self._in_threads = 0
         self._budget: Budget | None = None  # None until this iteration spends some of it
 
-    def try_inline(
+    def try_inline[*Arguments, T](
         self, convert: Callable[[*Arguments, Budget], T], *arguments: *Arguments
     ) -> T | None:
         """Call ``convert`` with the arguments and the budget. Return None if it needs a thread."""
@@ -45,7 +42,9 @@ class Conversions:
         except OverBudget:
             return None
 
-    def with_budget(self, work: Callable[[*Arguments, Budget], T], *arguments: *Arguments) -> T:
+    def with_budget[*Arguments, T](
+        self, work: Callable[[*Arguments, Budget], T], *arguments: *Arguments
+    ) -> T:
         """Call ``work`` with the arguments and what is left of this iteration's budget."""
         if self._in_threads:
             # Each call of a codec would hand the GIL to the thread, and wait for it.
@@ -63,7 +62,7 @@ class Conversions:
     def _end_iteration(self) -> None:
         self._budget = None
 
-    async def run(self, convert: Callable[[], T]) -> T:
+    async def run[T](self, convert: Callable[[], T]) -> T:
         """Wait for a free slot, call ``convert`` in a thread, and return its result."""
         async with self._slots:
             self._in_threads += 1
@@ -73,7 +72,7 @@ class Conversions:
                 self._in_threads -= 1
 
 
-async def share_trips(
+async def share_trips[T](
     run: Callable[[Callable[[], None]], Awaitable[None]],
     jobs: Iterable[Callable[[], T]],
     now: Callable[[], float],

@@ -16,7 +16,7 @@ may have changed after it.
 """
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from kavka.protocol import codec
 from kavka.runtime.time_slicing import SlicedWork, run_slice
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
 
 __all__ = ["SlicedWork", "encode", "encode_parts", "lazy_array", "run_slice"]
 
-T = TypeVar("T")
 
 _PART_BYTES: Final = 1 << 20
 
@@ -45,7 +44,7 @@ class _LazyArray:
         return self._elements()
 
 
-def lazy_array(length: int, elements: Callable[[], Iterator[T]]) -> list[T]:
+def lazy_array[T](length: int, elements: Callable[[], Iterator[T]]) -> list[T]:
     """Return an array for a response, whose elements exist only while they are being encoded.
 
     A list of a million structs would stall the event loop when it is freed, and in each garbage

@@ -94,7 +94,7 @@ class PasswordEncoder:
             )
             password = plain.decode()
             length = int(fields["passwordLength"])
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise PasswordError(
                 "the value is not encrypted, or was encrypted with another secret"
             ) from None

@@ -51,7 +51,7 @@ def _try(read: Callable[[], None]) -> None:
     """
     try:
         read()
-    except (OSError, ValueError, IndexError):
+    except OSError, ValueError, IndexError:
         return
 
 

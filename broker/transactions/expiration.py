@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.broker.coordination.journal import Journal
 from kavka.broker.coordination.timers import CallLater, TimerHandle
@@ -28,7 +28,7 @@ would be rejected on every attempt.
 
 _ABORT_COST: Final = 30 * RECORD_COST  # a log line, and a batch for each state and marker
 
-_Check: TypeAlias = Callable[[TransactionPartition], Job]
+type _Check = Callable[[TransactionPartition], Job]
 
 
 class TransactionExpiration:

@@ -9,7 +9,7 @@ Holding decides nothing: a request is checked only when it is released, as if it
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.broker.coordination.timers import CallLater, TimerHandle
 from kavka.broker.transactions.transaction import Transaction
@@ -17,7 +17,7 @@ from kavka.broker.transactions.transaction import Transaction
 HOLD_SECONDS: Final = 0.1
 HELD_PER_ID_MAX: Final = 8
 
-Resume: TypeAlias = Callable[[], None]
+type Resume = Callable[[], None]
 
 
 class HeldRequests:

@@ -9,7 +9,7 @@ this broker is no longer the coordinator. Kafka's counterpart is
 import logging
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.broker.coordination.timers import CallLater
 from kavka.broker.transactions.marker_writer import MarkerResults, MarkerWriter, TxnMarker
@@ -24,7 +24,7 @@ log = get_logger("kavka.transactions")
 
 RETRY_SECONDS: Final = 0.2
 
-FindDeleted: TypeAlias = Callable[
+type FindDeleted = Callable[
     [Collection[TopicPartition], Callable[[Collection[TopicPartition]], None]], None
 ]
 """A function that passes those of some partitions that are certainly deleted to a callback."""

@@ -1,7 +1,7 @@
 """The partition leader's side of WriteTxnMarkers: appending transaction markers to the log."""
 
 from collections.abc import Callable, Collection, Mapping
-from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from kavka.broker.coordination.journal import OVERDUE_ERRORS
 from kavka.broker.transactions.model import TRANSACTION_V2
@@ -14,7 +14,7 @@ from kavka.runtime.clock import Clock
 if TYPE_CHECKING:
     from kavka.replication.replicas.replica_manager import ReplicaManager
 
-MarkerResults: TypeAlias = Mapping[TopicPartition, ErrorCode]
+type MarkerResults = Mapping[TopicPartition, ErrorCode]
 
 
 class TransactionalOffsets(Protocol):

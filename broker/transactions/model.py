@@ -6,7 +6,7 @@ effects that the state machine returns for the coordinator to execute, and the s
 
 from collections.abc import Callable
 from enum import IntEnum
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
@@ -145,7 +145,7 @@ class ProducerResult(NamedTuple):
     identity: ProducerIdentity = NO_IDENTITY
 
 
-ResultCallback: TypeAlias = Callable[[ProducerResult], None]
+type ResultCallback = Callable[[ProducerResult], None]
 
 
 class RespondToProducer(NamedTuple):
@@ -188,7 +188,7 @@ class CompleteLater(NamedTuple):
     """
 
 
-TransactionEffect: TypeAlias = RespondToProducer | StoreTransaction | WriteMarkers | CompleteLater
+type TransactionEffect = RespondToProducer | StoreTransaction | WriteMarkers | CompleteLater
 
 
 class TransactionSettings(NamedTuple):

@@ -12,7 +12,7 @@ counterpart is ``AddPartitionsToTxnManager``.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterable
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TRANSACTION_STATE_TOPIC, TopicPartition
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.partitions.partition import Partition
 
-VerificationResults: TypeAlias = dict[TopicPartition, ErrorCode]
-SendToBroker: TypeAlias = (
+type VerificationResults = dict[TopicPartition, ErrorCode]
+type SendToBroker = (
     "Callable[[int, AddPartitionsToTxnRequest], Awaitable[AddPartitionsToTxnResponse | None]]"
 )
 """A function that sends an AddPartitionsToTxn request to the broker with the given id.

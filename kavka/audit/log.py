@@ -282,7 +282,7 @@ def audit_each(request: AuditedRequest, action: str, results: "Iterable[tuple[st
 
 def audit_in_steps(
     request: AuditedRequest, action: str, results: "Iterable[tuple[str, int]]"
-) -> "Generator[None, None, None]":
+) -> "Generator[None]":
     """Work like :func:`audit_each`, but yield after each resource so that the caller can pause."""
     source = source_of(request.connection)
     for resource, result in results:

@@ -194,7 +194,7 @@ def running_instances() -> list[str]:
             for each in home.all()
             if any(process.find(home.path / each.id / f"{node.name}.pid") for node in each.nodes)
         ]
-    except (InstanceError, OSError, RuntimeError):  # the last if there is no home directory
+    except InstanceError, OSError, RuntimeError:  # the last if there is no home directory
         return []
 
 

@@ -8,7 +8,7 @@ import functools
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from kavka.client.connection import ClusterClient
     from kavka.client.settings import ClientSettings
 
-T = TypeVar("T")
 
 BOOTSTRAP_SERVER_ENV: Final = "KAVKA_BOOTSTRAP_SERVER"
 """Environment variable that names the cluster if neither an option nor a client property does."""
@@ -196,7 +195,7 @@ class ConnectionOptions(NamedTuple):
             for variable in await other_services(await probe_brokers(settings)):
                 warn_of_ignored(variable, format_address(*settings.servers[0]))
 
-    def run(
+    def run[T](
         self,
         work: "Callable[[ClusterClient], Awaitable[T]]",
         *,

@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 import msgspec
@@ -15,8 +15,6 @@ from kavka.runtime.json_input import decode_json
 if TYPE_CHECKING:
     from kavka.client.admin.log_dirs import ReplicaLogDirs, TopicPartitionReplica
 
-P = TypeVar("P", bound="PartitionEntry")
-T = TypeVar("T")
 
 ANY_DIRECTORY: Final = "any"
 _VERSION: Final = 1
@@ -64,7 +62,7 @@ class _Partitions(msgspec.Struct, frozen=True):
     version: int = _VERSION
 
 
-def _read(path: str, kind: type[T]) -> T:
+def _read[T](path: str, kind: type[T]) -> T:
     """Decode a JSON file as ``kind``. Raises ClickException if it is unreadable or invalid."""
     try:
         data = read_text(path).encode()
@@ -78,7 +76,7 @@ def _read(path: str, kind: type[T]) -> T:
         raise click.ClickException(f"The file {path} is invalid: {reason}") from None
 
 
-def _entries(path: str, entries: list[msgspec.Raw], kind: type[T]) -> list[T]:
+def _entries[T](path: str, entries: list[msgspec.Raw], kind: type[T]) -> list[T]:
     try:
         return json_entries(entries, kind)
     except TextError as error:
@@ -90,7 +88,9 @@ def _describe_position(data: bytes, at: int) -> str:
     return f"(line {line}, at {data[at : at + 20].decode(errors='ignore')!r})"
 
 
-def read_partitions(path: str, kind: type[P], *, allow_empty: bool = False) -> list[P]:
+def read_partitions[P: "PartitionEntry"](
+    path: str, kind: type[P], *, allow_empty: bool = False
+) -> list[P]:
     """Read a JSON file's ``partitions`` list.
 
     Raises ClickException if the list is invalid, empty or has duplicates.

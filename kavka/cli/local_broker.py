@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.cli.connection import (
     COMMAND_CONFIG_ENV,
@@ -22,12 +22,10 @@ from kavka.storage.directories.meta import LogDirectoryError, read_meta
 from kavka.storage.fs import FileSystem
 from kavka.wire_client import BrokerUnavailable
 
-T = TypeVar("T")
-
 _TIMEOUT_SECONDS: Final = 10.0
 
 
-def run(
+def run[T](
     config: BrokerConfig, work: Callable[[ClusterClient], Awaitable[T]], *, must_be_sure: bool
 ) -> T:
     """Run ``work`` as a client of the broker that has these settings. Raises ConfigError.

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import signal
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import click
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from kavka.client.admin.waves import MoveOptions, Wave
     from kavka.client.connection import ClusterClient
 
-T = TypeVar("T")
 
 FORCE: Final = click.option(
     "--force",
@@ -29,7 +28,9 @@ FORCE: Final = click.option(
 )
 
 
-def run_moves(connection: ConnectionOptions, run: "Callable[[ClusterClient], Awaitable[T]]") -> T:
+def run_moves[T](
+    connection: ConnectionOptions, run: "Callable[[ClusterClient], Awaitable[T]]"
+) -> T:
     """Run a command that moves partitions, and explain an interruption or a lack of space."""
     from kavka.client.admin.disk_space import NoRoom
 

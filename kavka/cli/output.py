@@ -86,7 +86,7 @@ def format_time(timestamp: int | None) -> str:
     """Format milliseconds since the epoch as an ISO 8601 time in UTC."""
     try:
         time = datetime.fromtimestamp((timestamp or 0) / 1000, UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         return f"{timestamp} ms"
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 

@@ -109,7 +109,7 @@ def _as_local_time(text: str) -> _OtherReading | None:
     """Return the local reading of a log's timestamp, or of a time that has passed only locally."""
     try:
         local_ms = round(datetime.fromisoformat(text).timestamp() * 1000)
-    except (ValueError, OverflowError, OSError):  # an age, or beyond the system's calendar
+    except ValueError, OverflowError, OSError:  # an age, or beyond the system's calendar
         return None
     parsed_ms = times.parse_iso_time(text)
     is_from_local_log = local_ms != parsed_ms and re.fullmatch(_LOG_TIMESTAMP, text)

@@ -12,7 +12,7 @@ wraps each request in an Envelope to send the request on behalf of a user.
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -25,9 +25,6 @@ from kavka.runtime.addresses import format_address
 from kavka.runtime.backoff import backoff
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerAddress, BrokerClient, BrokerUnavailable
-
-R = TypeVar("R", bound=Message)
-T = TypeVar("T")
 
 DEFAULT_TIMEOUT: Final = 30.0
 _FAST_RETRY_SECONDS: Final = 5.0  # enough for an election or a coordinator load
@@ -89,7 +86,7 @@ class RequestSender(Protocol):
     These requests are privileged: only the web console itself and super users may send them.
     """
 
-    async def send(
+    async def send[R: Message](
         self, request: Message, response_type: type[R], broker: int | None = None, /
     ) -> R:
         """Send one request to a broker. Raises BrokerUnavailable and KafkaError."""
@@ -280,7 +277,7 @@ class ClusterClient:
 
     # -- requests ---------------------------------------------------------------------------
 
-    async def send(
+    async def send[R: Message](
         self,
         request: Message,
         response_type: type[R],
@@ -321,7 +318,7 @@ class ClusterClient:
         """Return the version that a request would use, or None if the broker lacks the API."""
         return (await self._peer(node)).version(request)
 
-    async def with_retries(
+    async def with_retries[T](
         self, attempt: Callable[[], Awaitable[T]], *, idempotent: bool = True
     ) -> T:
         """Call ``attempt`` and return its result, retrying retriable errors with backoff.
@@ -353,7 +350,7 @@ class ClusterClient:
             self.invalidate_metadata()
             await asyncio.sleep(delay)
 
-    async def send_to_controller(
+    async def send_to_controller[R: Message](
         self,
         request: Message,
         response_type: type[R],

@@ -5,13 +5,10 @@ message that Kafka's tools print, because users search for that text.
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.protocol.errors import ErrorCode, KafkaError, error_name
 from kavka.runtime.texts import Text, tr, with_summary
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 _MESSAGES: Final[Mapping[int, Text]] = {
     ErrorCode.UNKNOWN_SERVER_ERROR: tr(
@@ -100,7 +97,7 @@ def error_or_none(code: int, message: str | None = None) -> KafkaError | None:
     return None if code == ErrorCode.NONE else error_for_code(code, message)
 
 
-def unwrap(results: Mapping[K, V | KafkaError], name: K) -> V:
+def unwrap[K, V](results: Mapping[K, V | KafkaError], name: K) -> V:
     """Return ``results[name]``. If that entry is a KafkaError, raise it instead."""
     result = results[name]
     if isinstance(result, KafkaError):

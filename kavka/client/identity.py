@@ -55,16 +55,16 @@ async def _probe(send: "Transport", target: str, keys: Iterable[str]) -> Probe:
     try:
         async with asyncio.timeout(_SECONDS):
             status, body = await send("GET", target, b"")
-    except (KafkaError, TimeoutError):
+    except KafkaError, TimeoutError:
         return Probe()
     try:
         value = json.loads(body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return Probe(status)
     try:
         for key in keys:
             value = value[key]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         value = None
     return Probe(status, value if isinstance(value, str) else None, is_json=True)
 

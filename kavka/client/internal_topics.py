@@ -109,7 +109,7 @@ async def _runs_registry(cluster: ClusterClient, broker: int) -> bool | None:
     request = DescribeConfigsRequest(resources=[resource])
     try:
         [result] = (await cluster.send(request, DescribeConfigsResponse, broker)).results
-    except (BrokerUnavailable, KafkaError):
+    except BrokerUnavailable, KafkaError:
         return None
     return None if result.error_code else any(each.value for each in result.configs)
 

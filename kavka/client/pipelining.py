@@ -7,10 +7,7 @@ slow broker, and holds up the connection's other requests. So the amount follows
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
-from typing import Final, TypeVar
-
-T = TypeVar("T")
-R = TypeVar("R")
+from typing import Final
 
 LARGE_RESPONSES_MAX: Final = 16
 """The limit on concurrent calls whose responses can each take a megabyte."""
@@ -37,7 +34,7 @@ class Window:
         self.size = max(self._smallest, min(int(self.size * factor), self._largest))
 
 
-async def pipelined(
+async def pipelined[T, R](
     call: Callable[[T], Awaitable[R]], items: Iterable[T], at_most: int = _CALLS_MAX
 ) -> AsyncIterator[tuple[T, R]]:
     """Yield each item with the result of ``call(item)``, in order, making several calls at once.
@@ -57,7 +54,7 @@ async def pipelined(
             yield item, ended.result()
 
 
-async def read_in_pages(
+async def read_in_pages[T, R](
     read: Callable[[list[T]], Awaitable[Mapping[T, R]]], keys: Sequence[T], page_size: int
 ) -> dict[T, R]:
     """Call ``read`` for pipelined pages of ``keys``, and merge the results in order."""

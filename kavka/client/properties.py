@@ -6,7 +6,7 @@ ones tune buffers, backoff and metrics, and are ignored.
 
 import math
 from collections.abc import Mapping
-from typing import Final, NamedTuple, TypeVar, cast
+from typing import Final, NamedTuple, cast
 
 from kavka.config.group import OFFSET_RESETS
 from kavka.config.option import (
@@ -21,8 +21,6 @@ from kavka.config.option import (
     Validator,
     invalid,
 )
-
-T = TypeVar("T", bool, int, str)
 
 CODECS: Final = ("none", "gzip", "snappy", "lz4", "zstd")
 _LEVELS: Final = {"gzip": Range(-1, 9), "lz4": Range(1, 17), "zstd": Range(-131_072, 22)}
@@ -161,7 +159,9 @@ def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
     )
 
 
-def _get(values: Mapping[str, str], name: str, default: T, valid: Validator | None = None) -> T:
+def _get[T: (bool, int, str)](
+    values: Mapping[str, str], name: str, default: T, valid: Validator | None = None
+) -> T:
     if name not in values:
         return default
     option = Option(name, _TYPES[type(default)], None, valid, Importance.LOW, Dynamic.READ_ONLY, "")

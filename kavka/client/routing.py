@@ -10,7 +10,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.client.connection import (
     RETRIABLE_ERRORS,
@@ -36,9 +36,6 @@ from kavka.runtime.texts import tr
 from kavka.runtime.tracebacks import without_frames
 from kavka.wire_client import BrokerUnavailable
 
-K = TypeVar("K")
-V = TypeVar("V")
-
 GROUP: Final = 0
 TRANSACTION: Final = 1
 
@@ -50,12 +47,12 @@ _PARTIAL_COORDINATOR_SECONDS: Final = 0.5
 _BATCHED_KEYS_SINCE: Final = 4  # first FindCoordinator version with batched keys
 _KEYS_PER_REQUEST: Final = 1_000
 
-Locate = Callable[[Sequence[K]], Awaitable[Mapping[K, int | KafkaError]]]
+type Locate[K] = Callable[[Sequence[K]], Awaitable[Mapping[K, int | KafkaError]]]
 """A function that returns the responsible broker, or an error, for each key.
 
 A key is a partition, a group id or a transactional id.
 """
-Send = Callable[[int, list[K]], Awaitable[Mapping[K, V | KafkaError]]]
+type Send[K, V] = Callable[[int, list[K]], Awaitable[Mapping[K, V | KafkaError]]]
 """A function that sends one broker a request about some keys, and returns each key's result.
 
 A key is a partition, a group id or a transactional id. A result may be an error.
@@ -84,7 +81,7 @@ NO_RETRIES: Final = RetryPolicy(0, 0)
 """The retry policy for callers that do their own retrying."""
 
 
-async def scatter_gather(
+async def scatter_gather[K, V](
     cluster: ClusterClient,
     keys: Iterable[K],
     locate: Locate[K],
@@ -145,7 +142,9 @@ def _limit(result: object, retry_policy: RetryPolicy, cluster: ClusterClient) ->
     return cluster.retry_timeout if seconds is None else seconds
 
 
-async def _send_catching(send: Send[K, V], node: int, keys: list[K]) -> Mapping[K, V | KafkaError]:
+async def _send_catching[K, V](
+    send: Send[K, V], node: int, keys: list[K]
+) -> Mapping[K, V | KafkaError]:
     try:
         return await send(node, keys)
     except NoBrokersAvailable:
@@ -161,7 +160,7 @@ async def _send_catching(send: Send[K, V], node: int, keys: list[K]) -> Mapping[
     return dict.fromkeys(keys, result)
 
 
-async def send_to_leaders(
+async def send_to_leaders[V](
     cluster: ClusterClient,
     partitions: Iterable[TopicPartition],
     send: Send[TopicPartition, V],
@@ -229,7 +228,7 @@ def _missing(tp: TopicPartition, error: int) -> KafkaError:
     )
 
 
-async def send_to_coordinators(
+async def send_to_coordinators[V](
     cluster: ClusterClient, names: Iterable[str], send: Send[str, V], kind: int = GROUP
 ) -> dict[str, V | KafkaError]:
     """Call ``send`` for each coordinator of the named groups or transactional ids.

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from itertools import count
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.client.admin.topics import describe_topic
 from kavka.client.batching import cut_batches, cut_evenly, record_size
@@ -22,8 +22,6 @@ from kavka.protocol.records.batch import HEADER_SIZE
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.backoff import backoff
 from kavka.wire_client import BrokerUnavailable
-
-T = TypeVar("T")
 
 _GROWN_BATCH_BYTES: Final = 900_000  # below the default max.message.bytes, as sizes are estimates
 _BATCH_FILL: Final = 0.9  # shares of partitions vary, and a second batch takes a second round trip
@@ -278,7 +276,7 @@ class TopicWriter:
                 return tp.partition < len(topic.partitions)
         return is_transient(error)
 
-    async def _retrying(self, call: Callable[[], Awaitable[T]], deadline: float) -> T:
+    async def _retrying[T](self, call: Callable[[], Awaitable[T]], deadline: float) -> T:
         attempts = count(1)
         while True:
             try:

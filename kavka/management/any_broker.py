@@ -1,13 +1,9 @@
 """Access to the cluster for metrics and alarms, which must outlast the console's own broker."""
 
-from typing import TypeVar
-
 from kavka.client.connection import ClusterClient
 from kavka.management.forwarding import BrokerPool
 from kavka.protocol.schema import Message
 from kavka.wire_client import BrokerAddress
-
-R = TypeVar("R", bound=Message)
 
 
 class AnyBroker:
@@ -20,7 +16,9 @@ class AnyBroker:
         self.own = brokers.own
         self._brokers = brokers
 
-    async def send(self, request: Message, response_type: type[R], broker: int | None = None) -> R:
+    async def send[R: Message](
+        self, request: Message, response_type: type[R], broker: int | None = None
+    ) -> R:
         """Send a request, by default to any broker. Raises BrokerUnavailable and KafkaError."""
         if broker is None:
             broker = (await self._choose()).node_id

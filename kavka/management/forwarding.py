@@ -14,7 +14,7 @@ import asyncio
 import ipaddress
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.connection import BrokerUnresponsive, ClusterClient
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
@@ -135,8 +135,6 @@ class LivenessChecker:
             del self._in_flight[broker]
         return True
 
-
-R = TypeVar("R", bound=Message)
 
 _IN_FLIGHT_MAX: Final = 16  # in-flight requests per broker
 TAILS_MAX: Final = 32
@@ -269,7 +267,7 @@ class BrokerPool:
             )
         return version
 
-    async def send(
+    async def send[R: Message](
         self,
         request: Message,
         response_type: type[R],

@@ -310,7 +310,7 @@ class Server:
             return
         try:
             sock, address = listening.accept()
-        except (BlockingIOError, InterruptedError, ConnectionError):
+        except BlockingIOError, InterruptedError, ConnectionError:
             return
         except OSError as error:
             log.error("Console failed to accept a connection: %s", error)

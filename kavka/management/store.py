@@ -7,7 +7,7 @@ While ZooKeeper is not responding, the broker serves reads from its own copy, an
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -28,10 +28,8 @@ from kavka.runtime.texts import plain, tr
 if TYPE_CHECKING:
     from kavka.client.connection import RequestSender
 
-T = TypeVar("T", bound=msgspec.Struct)
 
-
-class Store(Generic[T]):
+class Store[T: msgspec.Struct]:
     """Key-value store for one kind of value. Methods raise KafkaError and BrokerUnavailable."""
 
     def __init__(self, brokers: "RequestSender", kind: str, value_type: type[T]) -> None:

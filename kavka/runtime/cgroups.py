@@ -18,7 +18,7 @@ def cpu_limits(root: Path = Path("/")) -> Iterable[float]:
                 period = (group / "cpu.cfs_period_us").read_text()
             if quota != "max" and int(quota) > 0:
                 yield int(quota) / int(period)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
 
 
@@ -37,7 +37,7 @@ def memory_limits(root: Path = Path("/")) -> Iterable[tuple[int, int]]:
                     line.split() for line in (group / "memory.stat").read_text().splitlines()
                 )
                 yield int((group / used).read_text()) - int(statistics[cached]), int(text)
-            except (OSError, ValueError, KeyError):
+            except OSError, ValueError, KeyError:
                 continue
 
 

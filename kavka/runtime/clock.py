@@ -5,12 +5,10 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Final, Protocol
 
 
-def _unpatched(function: Callable[[], T], name: str) -> Callable[[], T]:
+def _unpatched[T](function: Callable[[], T], name: str) -> Callable[[], T]:
     """Return the original ``time.<name>`` function, even if freezegun has replaced it.
 
     The caller passes the current value of ``time.<name>`` as ``function``. That value is returned

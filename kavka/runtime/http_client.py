@@ -18,13 +18,11 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from kavka import __version__
 from kavka.runtime.tls_defaults import default_context
-
-T = TypeVar("T")
 
 USER_AGENT: Final = f"kavka/{__version__}"
 _PORTS: Final = {"http": 80, "https": 443}
@@ -245,7 +243,7 @@ class HttpClient:
         with self._failures():
             try:
                 connection.request(method, target, body, with_defaults(headers or {}, defaults))
-            except (http.client.InvalidURL, ValueError):  # their messages quote the value
+            except http.client.InvalidURL, ValueError:  # their messages quote the value
                 raise OSError("the URL or a header contains an invalid character") from None
             self._response = connection.getresponse()
         return self._response
@@ -293,7 +291,7 @@ class HttpClient:
             timer.cancel()
             self.close()
 
-    async def run(self, exchange: Callable[[], T]) -> T:
+    async def run[T](self, exchange: Callable[[], T]) -> T:
         """Call ``exchange``, which uses this client, in a thread, and then close the connection.
 
         Cancelling the call interrupts the exchange, and the client cannot be used again.
@@ -343,7 +341,7 @@ def with_defaults(headers: Mapping[str, str], defaults: Mapping[str, str]) -> di
     return {name: defaults[name] for name in defaults if name.lower() not in given} | dict(headers)
 
 
-async def in_own_thread(call: Callable[[], T]) -> T:
+async def in_own_thread[T](call: Callable[[], T]) -> T:
     """Run a call that waits for another server in a new daemon thread.
 
     In a shared pool, a few slow servers would delay all other work, and the process's exit.

@@ -2,20 +2,18 @@
 
 import re
 from itertools import accumulate
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
-T = TypeVar("T")
-
-# About as deep as Python 3.11 can decode. Later versions are limited only by the stack's size, so
-# they can decode values that the next step, such as quoting one in a message, cannot handle.
+# Python's decoder is limited only by the stack's size, so it can decode values that the next step,
+# such as quoting one in a message, cannot handle.
 _DEPTH_MAX: Final = 1000
 _TOO_DEEP: Final = "JSON is nested too deeply"
 _BRACKET: Final = re.compile(r""""(?:[^"\\]|\\.)*+"?|([][{}])""")
 
 
-def decode_json(data: bytes | str | msgspec.Raw, kind: type[T]) -> T:
+def decode_json[T](data: bytes | str | msgspec.Raw, kind: type[T]) -> T:
     """Decode JSON as ``kind``. Raises msgspec.DecodeError, also if it is nested too deeply."""
     text = data if isinstance(data, str) else str(data, "latin-1")
     if len(text) > _DEPTH_MAX and nesting_depth(text) > _DEPTH_MAX:

@@ -66,7 +66,7 @@ def set_up(level: str, stream: TextIO | None = None, broker: str = "") -> None:
     handler: logging.Handler
     try:
         handler = QueuedOutput(stream or sys.stderr)
-    except (AttributeError, OSError, RuntimeError):  # no stream, no descriptor, or no spare thread
+    except AttributeError, OSError, RuntimeError:  # no stream, no descriptor, or no spare thread
         handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(LineFormatter(broker))
     # Kavka's loggers apply the rate limit themselves; clients can also make asyncio or uvicorn log.

@@ -111,7 +111,7 @@ def print_line(text: str, stream: TextIO) -> None:
         arguments = stream.fileno(), _encoded(text, stream.encoding)
         thread = threading.Thread(target=_write, args=arguments, name="kavka-print", daemon=True)
         thread.start()
-    except (AttributeError, OSError, RuntimeError):  # no stream, no descriptor, or no spare thread
+    except AttributeError, OSError, RuntimeError:  # no stream, no descriptor, or no spare thread
         with suppress(BrokenPipeError):
             print(text, file=stream, flush=True)
     else:

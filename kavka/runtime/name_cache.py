@@ -6,18 +6,15 @@ memory. A cache, which may forget, is a :class:`NameCache`. Other tables use :fu
 
 from collections.abc import Callable, Hashable
 from functools import wraps
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
-Arguments = TypeVarTuple("Arguments")
 ShortKey = str | bytes
 
 _BYTES_PER_ENTRY: Final = 256
 _BYTES_PER_WIDE_CHARACTER: Final = 4
 
 
-class NameCache(dict[K, V]):
+class NameCache[K: Hashable, V](dict[K, V]):
     """A dictionary that is cleared when it is full. Add entries only with :meth:`remember`.
 
     Keys are strings or tuples. An entry whose key has over 256 bytes of text counts as several.
@@ -43,7 +40,7 @@ class NameCache(dict[K, V]):
         self._used = 0
 
 
-def name_cache(
+def name_cache[*Arguments, V](
     entries_max: int,
 ) -> Callable[[Callable[[*Arguments], V]], Callable[[*Arguments], V]]:
     """Return a decorator that keeps a function's results in a :class:`NameCache`."""

@@ -65,7 +65,7 @@ class Regex:
             allowed = _BACKTRACKING_SECONDS + _BACKTRACKING_SECONDS_PER_CHARACTER * len(text)
             try:
                 return match(text, timeout=min(allowed, seconds)) is not None
-            except (TimeoutError, MemoryError):  # the library also limits its backtracking stack
+            except TimeoutError, MemoryError:  # the library also limits its backtracking stack
                 self._has_stalled = True
                 seconds -= allowed
         scan = _Scan(text, seconds)
@@ -145,7 +145,7 @@ class _Scan:
                     self._text, timeout=self._seconds_left()
                 ):
                     bits[found.start() // 8] |= 1 << found.start() % 8
-            except (TimeoutError, MemoryError):
+            except TimeoutError, MemoryError:
                 raise TooSlow from None
             self._positions[source] = int.from_bytes(bits, "little")
         return self._positions[source]

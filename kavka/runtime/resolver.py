@@ -13,9 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from concurrent.futures import Future, wait
 from contextlib import suppress
-from typing import Any, Final, NamedTuple, TypeVar, cast
-
-T = TypeVar("T")
+from typing import Any, Final, NamedTuple, cast
 
 TIMEOUT_SECONDS: Final = 30.0
 _SLOW_SECONDS: Final = 0.25  # after which the last known addresses are used
@@ -103,7 +101,7 @@ def _ip_of(address: tuple[Any, ...]) -> str:
 def _is_ip(host: str) -> bool:
     try:
         socket.inet_pton(socket.AF_INET6 if ":" in host else socket.AF_INET, host)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return True
 
@@ -166,7 +164,9 @@ async def has_moved(host: str, ip: str) -> bool:
         await asyncio.sleep(_REUSE_SECONDS)
 
 
-async def connect_to_any(answer: Answer, connect: Callable[[str], Awaitable[T]]) -> tuple[str, T]:
+async def connect_to_any[T](
+    answer: Answer, connect: Callable[[str], Awaitable[T]]
+) -> tuple[str, T]:
     """Return the first address that can be reached, and the result of ``connect`` for it.
 
     Raises OSError. A refusal is preferred, as it says more than a missing route for IPv6.

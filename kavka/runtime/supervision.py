@@ -14,11 +14,9 @@ Exceptions go to the event loop's exception handler, as those of plain callbacks
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kavka.runtime.backoff import backoff
-
-T = TypeVar("T")
 
 _RESTART_SECONDS: Final = 0.1
 _RESTART_SECONDS_MAX: Final = 5.0
@@ -61,7 +59,7 @@ def report_fatal(message: str, error: BaseException | None = None) -> None:
         handler(fatal)
 
 
-def start_restarting(
+def start_restarting[T](
     work: Callable[[], Awaitable[T]], loop: asyncio.AbstractEventLoop | None = None
 ) -> "asyncio.Task[T]":
     """Run ``work()`` in a task, and again after each failure until it returns or is cancelled."""
@@ -69,7 +67,7 @@ def start_restarting(
     return loop.create_task(restart_on_failure(work), name=_name(work))
 
 
-async def restart_on_failure(work: Callable[[], Awaitable[T]]) -> T:
+async def restart_on_failure[T](work: Callable[[], Awaitable[T]]) -> T:
     """Return the result of ``work()``, calling it again with backoff after each failure."""
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None
@@ -89,7 +87,7 @@ async def restart_on_failure(work: Callable[[], Awaitable[T]]) -> T:
         await asyncio.sleep(backoff(failures, _RESTART_SECONDS, _RESTART_SECONDS_MAX))
 
 
-def start_essential(
+def start_essential[T](
     work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None = None
 ) -> "asyncio.Task[T]":
     """Run ``work`` in a task, and shut the broker down if it fails."""
@@ -98,7 +96,7 @@ def start_essential(
     return task
 
 
-def start_logged(
+def start_logged[T](
     work: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None = None
 ) -> "asyncio.Task[T]":
     """Run ``work`` in a task, and log its failure."""

@@ -12,11 +12,8 @@ losing their translations, pass one message as an argument of another, or use :f
 
 from collections.abc import Iterable, Mapping
 from functools import reduce
-from typing import TypeVar
 
 import msgspec
-
-T = TypeVar("T")
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
@@ -137,7 +134,7 @@ def _stored(text: Text) -> StoredText:
     return StoredText(plain(text), text.id, values)
 
 
-def restored(value: T, saved: Iterable[StoredText]) -> Text | T:
+def restored[T](value: T, saved: Iterable[StoredText]) -> Text | T:
     """Return the translatable version of ``value``, an English string that was read from storage.
 
     That version is the message in ``saved`` with the same English wording. If there is no such

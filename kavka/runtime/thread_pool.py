@@ -4,14 +4,13 @@ from collections.abc import Callable, Iterable, Iterator
 from queue import SimpleQueue
 from threading import Event, Lock, Thread
 from time import process_time
-from typing import Final, Protocol, TypeAlias, TypeVar
+from typing import Final, Protocol
 
 from kavka.runtime.clock import real_monotonic
 from kavka.runtime.loggers import get_logger
 
 log = get_logger("kavka.storage.workers")
 
-T = TypeVar("T")
 
 _STOP: Final = None
 _TURN_SECONDS: Final = 0.05
@@ -91,14 +90,14 @@ class ThreadPool:
                 self._unfinished -= 1
 
 
-ThreadPoolFactory: TypeAlias = Callable[[str, int], ThreadPool]
+type ThreadPoolFactory = Callable[[str, int], ThreadPool]
 """A function that creates a thread pool from a name and a thread limit.
 
 It is :class:`ThreadPool` in production, and a substitute in simulations.
 """
 
 
-def take_turns(items: Iterable[T], turn: Lock) -> Iterator[T]:
+def take_turns[T](items: Iterable[T], turn: Lock) -> Iterator[T]:
     """Iterate in one of several threads, which run one at a time while the process is CPU-bound.
 
     Busy threads would pass the GIL back and forth at every system call, which costs more than the

@@ -13,13 +13,9 @@ from collections.abc import (
 )
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final
 
-T = TypeVar("T")
-R = TypeVar("R")
-Ordered = TypeVar("Ordered", bound=tuple[Any, ...])
-
-SlicedWork: TypeAlias = Generator[None, None, T]
+type SlicedWork[T] = Generator[None, None, T]
 """Long work written as a generator, so that it can be paused to let the event loop run.
 
 The generator yields wherever a pause is allowed, and returns the result of the work.
@@ -42,7 +38,7 @@ _with_priority: dict[object, float] = {}  # start times, the newest last
 _own_priority: ContextVar[object] = ContextVar("own_priority", default=None)
 
 
-async def iterate_in_slices(items: Iterable[T], at_once: int = 20) -> AsyncIterator[T]:
+async def iterate_in_slices[T](items: Iterable[T], at_once: int = 20) -> AsyncIterator[T]:
     """Iterate over a snapshot of ``items``, yielding to the event loop every ``at_once`` items."""
     for number, item in enumerate([*items]):
         if number and number % at_once == 0:
@@ -50,7 +46,7 @@ async def iterate_in_slices(items: Iterable[T], at_once: int = 20) -> AsyncItera
         yield item
 
 
-async def iterate_timed(
+async def iterate_timed[T](
     items: Iterable[T], now: Callable[[], float], slices: int = 1
 ) -> AsyncIterator[T]:
     """Iterate over ``items``, yielding to the event loop every ``SLICE_SECONDS`` of ``now``.
@@ -67,7 +63,7 @@ async def iterate_timed(
             end = now() + seconds
 
 
-async def gather_in_batches(
+async def gather_in_batches[T, R](
     call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
 ) -> list[R | BaseException]:
     """Await ``call(item)`` for all items, and return the results or errors in order.
@@ -82,7 +78,7 @@ async def gather_in_batches(
     return results
 
 
-async def map_in_batches(
+async def map_in_batches[T, R](
     call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
 ) -> list[R]:
     """Work like :func:`gather_in_batches`, but raise the first error and start no further batch."""
@@ -92,7 +88,7 @@ async def map_in_batches(
     return results
 
 
-async def iterate_results(
+async def iterate_results[T, R](
     call: Callable[[T], Awaitable[R]], items: Sequence[T], at_once: int = 100
 ) -> AsyncIterator[tuple[T, R]]:
     """Work like :func:`map_in_batches`, but yield each item with its result, batch by batch."""
@@ -102,7 +98,9 @@ async def iterate_results(
             yield pair
 
 
-def sort_in_slices(items: Sequence[Ordered]) -> SlicedWork[Iterator[Ordered]]:
+def sort_in_slices[Ordered: tuple[Any, ...]](
+    items: Sequence[Ordered],
+) -> SlicedWork[Iterator[Ordered]]:
     """Return an iterator over ``items`` in ascending order, each step of which is short."""
     runs = []
     for start in range(0, len(items), _SORTED_PER_STEP):
@@ -111,7 +109,7 @@ def sort_in_slices(items: Sequence[Ordered]) -> SlicedWork[Iterator[Ordered]]:
     return iter(heapq.merge(*runs))
 
 
-def run_slice(work: SlicedWork[T], now: Callable[[], float]) -> StopIteration | None:
+def run_slice[T](work: SlicedWork[T], now: Callable[[], float]) -> StopIteration | None:
     """Advance the generator ``work`` until it finishes or has run for ``SLICE_SECONDS``.
 
     Return None if the generator has not finished. Otherwise return its StopIteration, whose

@@ -1,11 +1,7 @@
 """Release of the memory that a handled exception keeps."""
 
-from typing import TypeVar
 
-E = TypeVar("E", bound=BaseException)
-
-
-def without_frames(error: E) -> E:
+def without_frames[E: BaseException](error: E) -> E:
     """Drop the tracebacks of ``error`` and its causes, and return ``error``.
 
     Call this when an expected error becomes a result or a response. Its traceback refers to the

@@ -4,14 +4,14 @@ import base64
 import binascii
 import json
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, Union
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:  # decimal takes half a megabyte, so it and exact_json are imported on first use
     from decimal import Decimal
 
-Header: TypeAlias = tuple[str, bytes | None]
+type Header = tuple[str, bytes | None]
 
-Data: TypeAlias = Union[bytes, str, Mapping[str, Any], list[Any], float, "Decimal", None]
+type Data = bytes | str | Mapping[str, Any] | list[Any] | float | Decimal | None
 """A key, value or header value. Text is encoded as UTF-8; dicts, lists and numbers as JSON."""
 
 
@@ -96,7 +96,7 @@ class NewRecord(NamedTuple):
     partition: int | None = None
 
 
-Seed: TypeAlias = Data | tuple[Data, Data] | NewRecord
+type Seed = Data | tuple[Data, Data] | NewRecord
 """A value, a ``(key, value)`` pair, or a :class:`NewRecord`."""
 
 

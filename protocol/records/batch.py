@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from struct import Struct
 from struct import error as StructError
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.crc import Buffer, WritableBuffer, crc32c
@@ -150,7 +150,7 @@ class BatchHeader(NamedTuple):
         return advance_sequence(self.base_sequence, self.last_offset_delta)
 
 
-HeaderFields: TypeAlias = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
+type HeaderFields = tuple[int, int, int, int, int, int, int, int, int, int, int, int, int]
 """The fields of a :class:`BatchHeader` as a plain tuple, which is much faster to build and read."""
 
 BASE_OFFSET: Final = 0  # indexes into HeaderFields

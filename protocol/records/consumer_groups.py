@@ -5,7 +5,7 @@ that of Kafka 4.0, except that the deprecated key version 4 is not written. Kafk
 writes it either.
 """
 
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -21,8 +21,6 @@ from kavka.protocol.schema import (
     string,
     uuid,
 )
-
-M = TypeVar("M", bound=Message)
 
 GROUP: Final = 3
 PARTITIONS: Final = 4
@@ -138,7 +136,7 @@ class ConsumerGroupRegularExpressionValue(Message, versions=(0, 0), flexible=0):
     timestamp: int = int64()
 
 
-Key: TypeAlias = (
+type Key = (
     ConsumerGroupMetadataKey
     | ConsumerGroupMemberMetadataKey
     | ConsumerGroupTargetAssignmentMetadataKey
@@ -146,7 +144,7 @@ Key: TypeAlias = (
     | ConsumerGroupCurrentMemberAssignmentKey
     | ConsumerGroupRegularExpressionKey
 )
-Value: TypeAlias = (
+type Value = (
     ConsumerGroupMetadataValue
     | ConsumerGroupMemberMetadataValue
     | ConsumerGroupTargetAssignmentMetadataValue
@@ -202,7 +200,7 @@ def decode_value(key: Key, data: bytes) -> Value:
     return _decode(_KINDS[key.MIN_VERSION][1], data, 0)
 
 
-def _decode(cls: type[M], data: bytes, version: int) -> M:
+def _decode[M: Message](cls: type[M], data: bytes, version: int) -> M:
     try:
         return codec.decode(cls, data, version, 2)
     except MalformedFrame as error:

@@ -7,7 +7,7 @@ version is parsed as the latest known one.
 
 from struct import Struct
 from struct import error as StructError
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -16,8 +16,6 @@ from kavka.protocol.messages.consumer_protocol import (
     ConsumerProtocolSubscription,
 )
 from kavka.protocol.schema import Message
-
-M = TypeVar("M", bound=Message)
 
 CONSUMER_PROTOCOL: Final = "consumer"
 
@@ -51,7 +49,7 @@ def write_assignment(assignment: ConsumerProtocolAssignment, version: int) -> by
     return version.to_bytes(2, "big") + codec.encode(assignment, version)
 
 
-def _read(cls: type[M], data: bytes) -> M:
+def _read[M: Message](cls: type[M], data: bytes) -> M:
     try:
         return codec.decode(cls, data, version_of(data), 2)
     except MalformedFrame as error:
@@ -79,6 +77,6 @@ def subscribed_topics(metadata: bytes) -> frozenset[str] | None:
                 return None
             topics.add(metadata[position : position + length].decode())
             position += length
-    except (StructError, UnicodeDecodeError):
+    except StructError, UnicodeDecodeError:
         return None
     return frozenset(topics)

@@ -8,15 +8,15 @@ a normal import is the fallback if it is not found or does not compute the stand
 import sys
 from contextlib import suppress
 from importlib.machinery import PathFinder
-from typing import Any, Final, Protocol, TypeAlias, cast
+from typing import Any, Final, Protocol, cast
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 """A bytes-like object that can be read without copying.
 
 To use a memory-mapped file as a ``Buffer``, wrap the file in a memoryview.
 """
 
-WritableBuffer: TypeAlias = bytearray | memoryview
+type WritableBuffer = bytearray | memoryview
 """Bytes that can be patched in place; a memoryview must not be read-only."""
 
 _CHECK_VALUE: Final = 0xE3069283  # the CRC-32C of "123456789"

@@ -7,7 +7,7 @@ read.
 
 import base64
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from kavka.protocol import codec
 from kavka.protocol.errors import MalformedFrame
@@ -36,7 +36,7 @@ class RecordTypes(NamedTuple):
     value: type[Message]
 
 
-TypeLookup: TypeAlias = Callable[[int], RecordTypes | None]
+type TypeLookup = Callable[[int], RecordTypes | None]
 """A function that returns the layouts of one topic's record type, or None if it is unknown."""
 
 

@@ -8,7 +8,7 @@ Kavka reads all versions that Kafka has written up to 4.3. It writes the version
 wherever they can hold the data, so that Kafka's tools and brokers can take over a data directory.
 """
 
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -25,8 +25,6 @@ from kavka.protocol.schema import (
     string,
     uuid,
 )
-
-M = TypeVar("M", bound=Message)
 
 OFFSET_KEY_VERSION: Final = 1
 GROUP_KEY_VERSION: Final = 2
@@ -120,7 +118,7 @@ class TransactionLogValue(Message, versions=(0, 1), flexible=1):
     client_transaction_version: int = int16(since=1, tag=2)
 
 
-GroupTopicKey: TypeAlias = OffsetCommitKey | GroupMetadataKey
+type GroupTopicKey = OffsetCommitKey | GroupMetadataKey
 
 
 def _encode(message: Message, version: int) -> bytes:
@@ -133,7 +131,7 @@ def _version(data: bytes) -> int:
     return int.from_bytes(data[:2], "big", signed=True)
 
 
-def _decode(cls: type[M], data: bytes) -> M:
+def _decode[M: Message](cls: type[M], data: bytes) -> M:
     version = _version(data)
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise KafkaError(

@@ -3,7 +3,7 @@
 The key version (10 to 15) identifies the record type; all values have version 0.
 """
 
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
@@ -90,7 +90,7 @@ class ShareGroupStatePartitionMetadataValue(Message, versions=(0, 0), flexible=0
     deleting_topics: list[TopicInfo] = array(TopicInfo)
 
 
-Key: TypeAlias = (
+type Key = (
     ShareGroupMemberMetadataKey
     | ShareGroupMetadataKey
     | ShareGroupTargetAssignmentMetadataKey
@@ -98,7 +98,7 @@ Key: TypeAlias = (
     | ShareGroupCurrentMemberAssignmentKey
     | ShareGroupStatePartitionMetadataKey
 )
-Value: TypeAlias = (
+type Value = (
     ShareGroupMemberMetadataValue
     | ShareGroupMetadataValue
     | ShareGroupTargetAssignmentMetadataValue

@@ -5,13 +5,11 @@ whole state of a share partition, and an update is applied on top of the latest 
 key with a null value is a tombstone.
 """
 
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.protocol import codec
 from kavka.protocol.errors import ErrorCode, KafkaError, MalformedFrame
 from kavka.protocol.schema import Message, Struct, array, int8, int16, int32, int64, string, uuid
-
-M = TypeVar("M", bound=Message)
 
 SNAPSHOT: Final = b"\x00\x00"
 UPDATE: Final = b"\x00\x01"
@@ -77,14 +75,14 @@ def encode_value(value: ShareSnapshotValue | ShareUpdateValue) -> bytes:
     return _VALUE_VERSION + codec.encode(value, 0)
 
 
-def decode_value(cls: type[M], data: bytes) -> M:
+def decode_value[M: Message](cls: type[M], data: bytes) -> M:
     """Decode a snapshot or an update. Raises KafkaError CORRUPT_MESSAGE if it is malformed."""
     if data[:2] != _VALUE_VERSION:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{cls.__name__} has an unknown version")
     return _decode(cls, data)
 
 
-def _decode(cls: type[M], data: bytes) -> M:
+def _decode[M: Message](cls: type[M], data: bytes) -> M:
     try:
         return codec.decode(cls, data, 0, 2)
     except MalformedFrame as error:

@@ -300,7 +300,7 @@ def decode(text: str) -> bytes:
     """Decode Base64. Raises ScramError if the text is invalid."""
     try:
         return binascii.a2b_base64(text.encode("ascii"), strict_mode=True)
-    except (binascii.Error, UnicodeEncodeError):
+    except binascii.Error, UnicodeEncodeError:
         raise ScramError("a value is not valid Base64") from None
 
 

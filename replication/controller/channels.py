@@ -1,7 +1,7 @@
 """The channels that carry the controller's requests to brokers."""
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Protocol
 
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
 from kavka.protocol.messages.k05_stop_replica import StopReplicaRequest, StopReplicaResponse
@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
     from kavka.replication.replicas.controller_requests import ControllerRequests
 
-ControlRequest: TypeAlias = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
-ControlResponse: TypeAlias = LeaderAndIsrResponse | UpdateMetadataResponse | StopReplicaResponse
+type ControlRequest = LeaderAndIsrRequest | UpdateMetadataRequest | StopReplicaRequest
+type ControlResponse = LeaderAndIsrResponse | UpdateMetadataResponse | StopReplicaResponse
 
 
 class BrokerChannel(Protocol):

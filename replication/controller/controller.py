@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping, Sequence
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
@@ -70,7 +70,6 @@ from kavka.runtime.tracebacks import without_frames
 
 logger = get_logger("kavka.controller")
 
-T = TypeVar("T")
 
 _EVENTS_AT_ONCE: Final = 20
 _DELETION_SHARE: Final = 0.8  # of a creation's timeout; the rest is left for creating its topics
@@ -163,7 +162,7 @@ class Controller:
             await self._run_as_event(self._elect)
         except StoreClosed:
             raise
-        except (ControllerMoved, BadVersion, NodeExists, NoNode, SessionExpired):
+        except ControllerMoved, BadVersion, NodeExists, NoNode, SessionExpired:
             return
 
     def rejoin_election(self) -> None:
@@ -219,7 +218,7 @@ class Controller:
     def _enqueue(self, event: Event) -> None:
         self._events.put(event)
 
-    async def _run_as_event(self, operation: Callable[[], Awaitable[T]]) -> T:
+    async def _run_as_event[T](self, operation: Callable[[], Awaitable[T]]) -> T:
         """Run ``operation`` on the event queue, and return its result or raise its exception.
 
         The operation is skipped if the caller is cancelled while the operation is still queued.
@@ -333,7 +332,7 @@ class Controller:
             self._registered = False
             self._resign()
 
-    async def _as_controller(self, operation: Callable[[EventHandlers], Awaitable[T]]) -> T:
+    async def _as_controller[T](self, operation: Callable[[EventHandlers], Awaitable[T]]) -> T:
         """Run ``operation`` as an event of the active controller.
 
         Raises KafkaError NOT_CONTROLLER if this broker is not the controller, or resigns before the
@@ -347,7 +346,7 @@ class Controller:
 
         try:
             return await self._run_as_event(if_active)
-        except (ControllerMoved, SessionExpired, BadVersion, NodeExists, NoNode):
+        except ControllerMoved, SessionExpired, BadVersion, NodeExists, NoNode:
             # After an unresolved conflict, the controller loads its state again, and clients retry.
             raise _not_controller() from None
         except StoreError as error:
@@ -648,7 +647,7 @@ class Controller:
         )
 
 
-async def _from_store(operation: Coroutine[Any, Any, T], timeout_ms: int = 0) -> T:
+async def _from_store[T](operation: Coroutine[Any, Any, T], timeout_ms: int = 0) -> T:
     """Await a store operation. Raises KafkaError if the store fails or is unreachable."""
     try:
         async with store_timeout(timeout_ms):

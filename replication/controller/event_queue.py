@@ -3,14 +3,12 @@
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
 
 from kavka.replication.store.base import StoreError
 from kavka.runtime.loggers import get_logger
 
 logger = get_logger("kavka.controller")
 
-T = TypeVar("T")
 
 Event = Callable[[], Awaitable[None]]
 
@@ -44,7 +42,7 @@ class EventQueue:
             await self._sleep()
         return (self._urgent or self._ordinary).popleft()
 
-    async def run_urgent(self, until: asyncio.Future[T]) -> None:
+    async def run_urgent[T](self, until: asyncio.Future[T]) -> None:
         """Run the queued urgent events, and any that arrive before ``until`` is done."""
         until.add_done_callback(lambda _: self._woken.set())
         while True:
@@ -63,14 +61,14 @@ async def run_event(event: Event) -> None:
     """Run an event. Raises ControllerMoved and StoreError, after which the controller resigns."""
     try:
         await event()
-    except (ControllerMoved, StoreError):
+    except ControllerMoved, StoreError:
         raise
     except Exception:
         # A bug in one event must not stop the controller.
         logger.exception("Controller event failed")
 
 
-class Backlog(Generic[T]):
+class Backlog[T]:
     """Items that arrive one by one. A single event handles all that have arrived by its turn."""
 
     def __init__(

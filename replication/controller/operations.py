@@ -5,7 +5,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextvars import ContextVar
 from enum import IntEnum
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.schema import ZERO_UUID
@@ -56,7 +56,7 @@ def store_failure(error: StoreError) -> KafkaError:
 
 DEFAULT_COUNT = -1  # use the broker's default partition count or replication factor
 
-MutationQuotaCheck: TypeAlias = Callable[[int], None]
+type MutationQuotaCheck = Callable[[int], None]
 """The controller mutation quota check (KIP-599).
 
 It is called with the number of partitions about to be created, and raises KafkaError to reject
@@ -119,7 +119,7 @@ class Reassignment(NamedTuple):
 Outcome = KafkaError | None
 """The result for one item of a request: an error, or None for success."""
 
-Elect: TypeAlias = Callable[
+type Elect = Callable[
     [ElectionType, Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, Outcome]]
 ]
 """A function that runs a leader election, and sends its results to the brokers."""

@@ -9,13 +9,11 @@ applied the one before it. Otherwise a new leader would first have to create tho
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.replication.controller.channels import BrokerChannel
 from kavka.replication.controller.event_queue import EventQueue
 from kavka.runtime.supervision import start_restarting
-
-T = TypeVar("T")
 
 ITEMS_PER_PART: Final = 100  # if each needs a request to ZooKeeper, or a log on a broker
 STATES_PER_PART: Final = 500  # if only leaders and ISRs change
@@ -31,7 +29,7 @@ class Pacer:
         self._channels = channels
         self._silent: set[int] = set()  # brokers that no part waits for until they respond again
 
-    async def parts(
+    async def parts[T](
         self, items: Sequence[T], size: int = ITEMS_PER_PART
     ) -> AsyncIterator[Sequence[T]]:
         """Yield ``items`` in parts, and handle failures between them.

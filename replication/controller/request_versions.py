@@ -6,7 +6,7 @@ StopReplica request.
 """
 
 from collections.abc import Iterable
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import (
@@ -32,13 +32,6 @@ from kavka.protocol.messages.k06_update_metadata import (
     UpdateMetadataTopicState,
 )
 from kavka.replication.controller.channels import ControlRequest, ControlResponse
-
-N = TypeVar(
-    "N",
-    LeaderAndIsrPartitionState,
-    LeaderAndIsrPartitionError,
-    UpdateMetadataPartitionState,
-)
 
 _LISR_GROUPED: Final = 2
 _LISR_TOPIC_IDS: Final = 5
@@ -191,7 +184,9 @@ def from_wire(request: ControlRequest, version: int) -> None:
                 _group_stop(request, version)
 
 
-def _by_topic(items: Iterable[N]) -> dict[str, list[N]]:
+def _by_topic[
+    N: (LeaderAndIsrPartitionState, LeaderAndIsrPartitionError, UpdateMetadataPartitionState)
+](items: Iterable[N]) -> dict[str, list[N]]:
     topics: dict[str, list[N]] = {}
     for item in items:
         topics.setdefault(item.topic_name, []).append(item)

@@ -121,7 +121,7 @@ class Absences:
     def _read(self, directory: LogDirectory) -> Times:
         try:
             return read_offsets(self._fs, _path(directory))
-        except (CorruptCheckpoint, OSError):
+        except CorruptCheckpoint, OSError:
             return {}
 
 

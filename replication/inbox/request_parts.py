@@ -6,7 +6,7 @@ partitions. Client requests are served between the parts.
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, Final, TypeAlias, TypeGuard
+from typing import Any, Final, TypeGuard
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k04_leader_and_isr import LeaderAndIsrRequest, LeaderAndIsrResponse
@@ -15,7 +15,7 @@ from kavka.replication.controller.channels import BrokerChannel, ControlRequest,
 
 PARTITIONS_AT_ONCE: Final = 5  # about 2 ms of work
 
-_Large: TypeAlias = LeaderAndIsrRequest | StopReplicaRequest
+type _Large = LeaderAndIsrRequest | StopReplicaRequest
 
 
 def is_large(request: ControlRequest) -> TypeGuard[_Large]:

@@ -93,7 +93,7 @@ async def read_member(
     try:
         data, stat = await store.get(path, watch)
         registration = znodes.decode_registration(path, data)
-    except (NoNode, BadNode):
+    except NoNode, BadNode:
         return None
     return Member(broker_id, stat.czxid, stat.ephemeral_owner, registration)
 

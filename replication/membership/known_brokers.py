@@ -28,7 +28,7 @@ async def read(store: MetadataStore) -> dict[int, Registration]:
             if isinstance(node, BaseException):
                 raise node
             known[broker_id] = znodes.decode_registration(path, node[0])
-        except (NoNode, BadNode):
+        except NoNode, BadNode:
             continue  # just unregistered, or invalid until the broker's next start rewrites it
     return known
 

@@ -12,14 +12,12 @@ partition whose high watermark may advance. Three things keep it cheap:
 
 import heapq
 from collections.abc import Callable, Collection, Hashable, Iterable
-from typing import Any, ClassVar, Final, Generic, Protocol, TypeVar
+from typing import Any, ClassVar, Final, Protocol
 
 from kavka.runtime.clock import Clock
 
 TICK_SECONDS: Final = 0.01
 _SPARE_BUCKETS: Final = 1000
-
-K = TypeVar("K", bound=Hashable)
 
 
 class TimerHandle(Protocol):
@@ -75,7 +73,7 @@ class DelayedOperation:
         raise NotImplementedError
 
 
-class KeyGroup(Generic[K]):
+class KeyGroup[K: Hashable]:
     """Keys that are watched across many operations, such as the partitions of a fetch session.
 
     The group is itself a key, which is notified with each of its members. A member is reported only
@@ -196,13 +194,13 @@ class Purgatory:
         """Return whether any operation watches ``key``."""
         return key in self._by_key
 
-    def notified_among(self, keys: Collection[K]) -> list[K]:
+    def notified_among[K: Hashable](self, keys: Collection[K]) -> list[K]:
         """Return those of ``keys`` that the current round checks. Pass a dict or a set."""
         if len(keys) < len(self._in_round):
             return [key for key in keys if key in self._in_round]
         return [key for key in self._in_round if key in keys]
 
-    def take_changes(self, group: KeyGroup[K]) -> list[K]:
+    def take_changes[K: Hashable](self, group: KeyGroup[K]) -> list[K]:
         """Return the members that were notified since the last call, or all in the first call.
 
         An operation must call this before it waits for the group, and whenever it goes on waiting.
@@ -215,7 +213,7 @@ class Purgatory:
                 groups[key] = {group: None}
         return changed
 
-    def dissolve(self, group: KeyGroup[K]) -> None:
+    def dissolve[K: Hashable](self, group: KeyGroup[K]) -> None:
         """Stop watching the members of ``group``, and notify it for the last time."""
         for key in group.members:
             if (groups := self._groups.get(key)) is not None:

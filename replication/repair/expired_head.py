@@ -48,7 +48,7 @@ async def skip_expired_head(
             with closing(await connect(peer.broker_id)) as client:
                 start = await _offset(client, partition, EARLIEST)
                 end = await _offset(client, partition, LATEST)
-        except (BrokerUnavailable, KafkaError, OSError):
+        except BrokerUnavailable, KafkaError, OSError:
             return
         if start > head.start:
             later_starts.append(start)

@@ -225,7 +225,7 @@ class Repairer:
         began, pause = self._now(), backoff(repair.rebuilds, *_REBUILD_RETRY_SECONDS)
         try:
             await restore.rebuild()
-        except (NoIntactCopy, KafkaError, OSError):
+        except NoIntactCopy, KafkaError, OSError:
             pause = min(pause, (self._now() - began) / _FAILING_SHARE)
             raise
         finally:

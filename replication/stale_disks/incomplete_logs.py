@@ -44,7 +44,7 @@ async def find_incomplete_logs(
         try:
             data, _ = await store.get(path)
             state = znodes.decode_state(path, data)
-        except (NoNode, BadNode):  # it has never had a leader, or cannot get one
+        except NoNode, BadNode:  # it has never had a leader, or cannot get one
             return False
         return replica_counts[tp] == 1 or broker_id in state.last_known
 

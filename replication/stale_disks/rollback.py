@@ -219,7 +219,7 @@ async def require_current_epochs(
             if isinstance(node, BaseException):
                 raise node
             stored = znodes.decode_state(path, node[0]).leader_epoch
-        except (NoNode, BadNode):
+        except NoNode, BadNode:
             continue  # being deleted, or too corrupt to have a leader
         latest = each.leader_epochs.latest_epoch
         # Logs copied from another cluster have later epochs too, but older records.

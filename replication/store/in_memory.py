@@ -9,7 +9,7 @@ import contextlib
 import threading
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kavka.replication.store.base import (
     MultiFailed,
@@ -24,9 +24,6 @@ from kavka.replication.store.tree import Tree
 
 if TYPE_CHECKING:
     from kavka.runtime.clock import Clock
-
-
-T = TypeVar("T")
 
 
 class SharedTree:
@@ -153,7 +150,7 @@ class SharedStore(LocalStore):
         with contextlib.suppress(RuntimeError):  # the loop is closed, so no caller is waiting
             self._loop.call_soon_threadsafe(what)
 
-    def _submit(
+    def _submit[T](
         self,
         run: Callable[[Tree], T],
         path: str = "",

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Sequence
 from functools import partial
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kavka.replication.store.base import (
     ANY_VERSION,
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 logger = get_logger("kavka.store")
 
-T = TypeVar("T")
 
 _BATCH_MAX: Final = 1000  # operations per transaction; bounds the latency of the first one
 
@@ -148,7 +147,7 @@ class LocalStore:
             self._queue.put(None)
         await asyncio.shield(self._ended)
 
-    def _submit(
+    def _submit[T](
         self,
         run: "Callable[[Tree], T]",
         path: str = "",
@@ -266,12 +265,12 @@ def _run_deliveries(deliveries: list[_Delivery]) -> None:
         call(argument)
 
 
-def _settle(future: asyncio.Future[T], result: T) -> None:
+def _settle[T](future: asyncio.Future[T], result: T) -> None:
     if not future.done():
         future.set_result(result)
 
 
-def _fail(future: asyncio.Future[T], error: Exception) -> None:
+def _fail[T](future: asyncio.Future[T], error: Exception) -> None:
     if not future.done():
         future.set_exception(error)
 

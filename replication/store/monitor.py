@@ -7,7 +7,7 @@ need them most during an outage.
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kavka.protocol.errors import KafkaError
 from kavka.replication.store.base import MetadataStore, SessionEvent, StoreError
@@ -16,7 +16,6 @@ from kavka.runtime.supervision import report
 if TYPE_CHECKING:
     from kavka.replication.store.ensemble import EnsembleCheck
 
-T = TypeVar("T")
 
 READ_SECONDS: Final = 1.0
 """The time that a read waits for ZooKeeper before it falls back to cached data."""
@@ -59,7 +58,7 @@ class StoreMonitor:
         """Return the addresses of the ensemble's servers that are not serving."""
         return [] if self._ensemble is None else await self._ensemble.servers_down()
 
-    async def read(self, fresh: Callable[[], Awaitable[T]], cached: Callable[[], T]) -> T:
+    async def read[T](self, fresh: Callable[[], Awaitable[T]], cached: Callable[[], T]) -> T:
         """Return the result of ``fresh()``, or of ``cached()`` if ZooKeeper is not responding.
 
         At the start of an outage, a call waits for ``fresh()`` up to a time limit, and leaves that

@@ -11,7 +11,6 @@ connection, the retry may then conflict with the first attempt.
 import asyncio
 from asyncio import Future
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
 
 from kavka.replication.store.base import (
     ANY_VERSION,
@@ -25,8 +24,6 @@ from kavka.replication.store.base import (
     StoreClosed,
     Watch,
 )
-
-T = TypeVar("T")
 
 
 class SessionRetryingStore:
@@ -83,7 +80,7 @@ class SessionRetryingStore:
         await self._store.close()
 
 
-async def across_sessions(step: Callable[[], Awaitable[T]]) -> T:
+async def across_sessions[T](step: Callable[[], Awaitable[T]]) -> T:
     """Await ``step()``, and call it again whenever it fails because the store session expired.
 
     Return its result. ``step`` must be idempotent.
@@ -96,7 +93,7 @@ async def across_sessions(step: Callable[[], Awaitable[T]]) -> T:
                 raise
 
 
-def _retry_on_expiry(send: Callable[[], Future[T]]) -> Future[T]:
+def _retry_on_expiry[T](send: Callable[[], Future[T]]) -> Future[T]:
     outcome: Future[T] = asyncio.get_running_loop().create_future()
     attempt: Future[T]
 

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from kavka.replication.store.base import (
     BadVersion,
@@ -119,7 +119,7 @@ class Multi(NamedTuple):
     operations: Sequence[Operation]
 
 
-Request: TypeAlias = Get | GetMany | Exists | Children | Multi | Create | SetData | Delete
+type Request = Get | GetMany | Exists | Children | Multi | Create | SetData | Delete
 
 
 class ChildrenResult(NamedTuple):

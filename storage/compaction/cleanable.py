@@ -8,7 +8,7 @@ another record to be removed.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 from kavka.config.option import LONG_MAX
 
@@ -26,9 +26,6 @@ class CompactableSegment(Protocol):
     @property
     def first_timestamp(self) -> int:
         """The first batch's max timestamp (ms), or -1."""
-
-
-_Segment = TypeVar("_Segment", bound=CompactableSegment)
 
 
 class CompactionRules(NamedTuple):
@@ -131,7 +128,9 @@ def start_time(segment: CompactableSegment) -> int:
     return first if first >= 0 else segment.largest_timestamp
 
 
-def _reaching(segments: Sequence[_Segment], offset: int) -> Sequence[_Segment]:
+def _reaching[Segment: CompactableSegment](
+    segments: Sequence[Segment], offset: int
+) -> Sequence[Segment]:
     """Return the segment that contains ``offset`` and all later ones."""
     number = len(segments) - 1
     while number > 0 and segments[number].base_offset > offset:
@@ -139,12 +138,9 @@ def _reaching(segments: Sequence[_Segment], offset: int) -> Sequence[_Segment]:
     return segments[number:]
 
 
-_Key = TypeVar("_Key")
-
-
-def filthiest(
-    candidates: Iterable[tuple[_Key, DirtyRange, CompactionRules]],
-) -> tuple[_Key, DirtyRange] | None:
+def filthiest[Key](
+    candidates: Iterable[tuple[Key, DirtyRange, CompactionRules]],
+) -> tuple[Key, DirtyRange] | None:
     """Return the log with the highest dirty ratio among those that are due for cleaning.
 
     Each candidate is a key that identifies a log, the log's dirty range and its compaction

@@ -34,7 +34,7 @@ import math
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import LONG_MAX
@@ -78,8 +78,6 @@ _SHORTEST_BACKOFF: Final = 0.02  # seconds; polling without a pause would stall 
 _POSTPONED_BACKOFFS: Final = 4  # for which the logs that met a shortage are skipped
 _MAX_WORKER_CRASHES: Final = 3  # worker crashes on one log before it is marked uncleanable
 _HOLD_MS: Final = 7 * 86_400_000  # the longest that tombstones and markers wait for a copy
-
-_T = TypeVar("_T")
 
 
 class CleanerLogManager(RetentionLogManager, Protocol):
@@ -536,9 +534,9 @@ class _WorkerThread:
                 self._worker = ThreadWorker(self._fs, self._clock)
         return self._worker
 
-    async def run(self, job: Callable[[], _T]) -> _T:
+    async def run[T](self, job: Callable[[], T]) -> T:
         """Run ``job`` in the thread."""
-        done: Future[_T] = Future()
+        done: Future[T] = Future()
         self._thread.submit(lambda: _do(job, done))
         return await asyncio.wrap_future(done)
 

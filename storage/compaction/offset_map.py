@@ -68,7 +68,7 @@ class OffsetMap:
         relatives: Sequence[int] = range(start, start + span)
         if len(deltas) != span or deltas != [*range(span)]:
             relatives = [start + delta for delta in deltas]
-            if not all(map(lt, [-1, *deltas], [*deltas, span])):
+            if not all(map(lt, [-1, *deltas], [*deltas, span], strict=False)):
                 self._marked = 0  # a producer's wrong offset could mark another record
         if base_offset <= self._last:
             self._marked = 0  # overlapping batches would share marks

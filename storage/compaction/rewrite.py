@@ -85,7 +85,7 @@ _SEGMENT_BYTES_MAX: Final = 2**31 - 1  # the largest position that an index can 
 _ENCRYPTION_GROWTH: Final = 1.75  # worst-case size factor, reached by the smallest batches
 _REMOVED: Final = FilteredBatch(b"", 0, -1, -1)
 
-Events = Generator[CleanedGroup | CleanedLog, None, None]
+Events = Generator[CleanedGroup | CleanedLog]
 """The results that a log cleaner worker yields.
 
 There is a ``CleanedGroup`` for each new segment, and then a final ``CleanedLog``.

@@ -55,7 +55,7 @@ class ThreadWorker:
         control = CleanerControl(Throttle(job.bytes_per_second, self._clock), aborted)
         try:
             yield from Rewriter(job, self._fs, control).run()
-        except (CleaningAborted, CleaningFailed):
+        except CleaningAborted, CleaningFailed:
             raise
         except Exception as error:
             raise CleaningFailed.of(error) from error

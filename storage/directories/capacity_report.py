@@ -83,7 +83,7 @@ def note_trim(fs: FileSystem, path: str, now_ms: int) -> None:
 def _was_trimmed(fs: FileSystem, path: str, now_ms: int) -> bool:
     try:
         return now_ms - int(fs.read_bytes(os.path.join(path, TRIMMED))) < _RECENT_MS
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 

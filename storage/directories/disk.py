@@ -21,7 +21,7 @@ import contextlib
 import os
 from collections.abc import Callable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.clock import Clock
@@ -29,8 +29,6 @@ from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.flush import FlushableLog
 from kavka.storage.open_files import descriptor_budget
-
-T = TypeVar("T")
 
 CHECK_SECONDS: Final = 1.0
 
@@ -89,7 +87,7 @@ class WatchedPool:
         finally:
             del self._submitted[key], self._started[key]
 
-    def run(self, job: Callable[[], T]) -> asyncio.Future[T]:
+    def run[T](self, job: Callable[[], T]) -> asyncio.Future[T]:
         """Run ``job`` in a thread, and return a future for its result or its exception."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()

@@ -218,7 +218,7 @@ def read_generation(fs: FileSystem, log_dir: str) -> tuple[int, str]:
     try:
         number, _, mount = fs.read_bytes(os.path.join(log_dir, GENERATION)).partition(b" ")
         return int(number), mount.decode()
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0, ""
 
 
@@ -235,7 +235,7 @@ def read_change_count(fs: FileSystem, log_dir: str, owner: Meta) -> int:
     try:
         count, _, stored_for = fs.read_bytes(os.path.join(log_dir, CHANGE_COUNT)).partition(b" ")
         return int(count) if stored_for == _owner_name(owner) else 0
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 

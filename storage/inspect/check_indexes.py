@@ -3,7 +3,7 @@
 import os
 from collections import deque
 from collections.abc import Callable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kavka.protocol.records.batch import NO_TIMESTAMP
 from kavka.storage.fs import FileSystem
@@ -19,8 +19,6 @@ from kavka.storage.log.index import (
 )
 from kavka.storage.log.txn_index import AbortedTxn, TransactionIndex
 from kavka.storage.names import INDEX_SUFFIX, TIME_INDEX_SUFFIX, TXN_INDEX_SUFFIX, segment_file
-
-_Check = TypeVar("_Check")
 
 
 class OffsetIndexCheck:
@@ -221,7 +219,7 @@ class SegmentIndexes(NamedTuple):
         ``directory``. Raises OSError.
         """
 
-        def checked(suffix: str, make: Callable[[str, str], _Check]) -> _Check | None:
+        def checked[Check](suffix: str, make: Callable[[str, str], Check]) -> Check | None:
             file = segment_file(base_offset, suffix)
             path = os.path.join(directory, file)
             shown = os.path.join(name, file)

@@ -5,7 +5,7 @@ For streams groups, only the record type is shown.
 
 import json
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from kavka.protocol.errors import KafkaError, MalformedFrame
 from kavka.protocol.records.internal_json import (
@@ -26,7 +26,7 @@ class Decoded(NamedTuple):
     payload: str | None
 
 
-RecordDecoder: TypeAlias = Callable[[Record], Decoded]
+type RecordDecoder = Callable[[Record], Decoded]
 
 
 def decode_offsets_record(record: Record) -> Decoded:

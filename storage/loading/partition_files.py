@@ -61,7 +61,7 @@ class PartitionFiles:
         self._now_ms = now_ms
         try:
             self.names = set(fs.listdir(directory))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             fs.mkdir(directory)
             self.names = set()
         self.snapshots: list[int] = []

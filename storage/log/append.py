@@ -1,6 +1,6 @@
 """The result of an append, and validation of the batches that a follower fetched."""
 
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import (
@@ -43,7 +43,7 @@ class AppendInfo(NamedTuple):
         )
 
 
-AppendFields: TypeAlias = tuple[int, int, int, int, int, bool]
+type AppendFields = tuple[int, int, int, int, int, bool]
 """The fields of an :class:`AppendInfo` as a plain tuple, which is much faster to build and read."""
 
 

@@ -66,7 +66,7 @@ class StoredBounds:
 
     def raise_to(self, least: Bounds) -> None:
         """Record the log cleaner's progress. The caller must then call :meth:`save`."""
-        self._value = Bounds(*map(max, self._value, least))
+        self._value = Bounds(*map(max, self._value, least, strict=False))
 
     def inherit(self, original: "StoredBounds") -> None:
         """Take the bounds of a log with the same records. This does not write the file."""
@@ -130,7 +130,7 @@ class StoredBounds:
     def _read(self) -> Bounds | None:
         try:
             numbers = [int(each) for each in self._fs.read_bytes(self._path).split()]
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         is_valid = len(numbers) in (2, 3, 4) and min(numbers) >= 0
         return Bounds(*numbers) if is_valid else None

@@ -224,13 +224,13 @@ class LeaderEpochCache:
 
     def entries(self) -> list[EpochEntry]:
         """Return all entries in ascending order."""
-        return list(map(EpochEntry, self._epochs, self._starts))
+        return list(map(EpochEntry, self._epochs, self._starts, strict=False))
 
     def newest_in(self, offsets: range, limit: int) -> list[EpochEntry]:
         """Return the last ``limit`` entries that start within ``offsets``, in ascending order."""
         end = bisect_left(self._starts, offsets.stop)
         first = max(bisect_left(self._starts, offsets.start), end - limit)
-        return list(map(EpochEntry, self._epochs[first:end], self._starts[first:end]))
+        return list(map(EpochEntry, self._epochs[first:end], self._starts[first:end], strict=False))
 
     def encode(self) -> bytes:
         """Return the contents of the checkpoint file, for a thread to write."""

@@ -2,7 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
-from typing import NamedTuple, Protocol, TypeVar
+from typing import NamedTuple, Protocol
 
 
 class RetentionSegment(Protocol):
@@ -14,9 +14,6 @@ class RetentionSegment(Protocol):
     @property
     def largest_timestamp(self) -> int:
         """The largest record timestamp, or the file's mtime when no record has one (ms)."""
-
-
-_Segment = TypeVar("_Segment", bound=RetentionSegment)
 
 
 class RetentionRules(NamedTuple):
@@ -46,13 +43,13 @@ def committed(segments: Sequence[RetentionSegment], bounds: LogBounds) -> int:
     return bisect_right(segments, high_watermark, lo=1, key=lambda each: each.base_offset) - 1
 
 
-def deletable(
-    segments: Sequence[_Segment],
+def deletable[Segment: RetentionSegment](
+    segments: Sequence[Segment],
     rules: RetentionRules,
     bounds: LogBounds,
     now_ms: int,
     at_most: int | None = None,
-    unindexed_timestamp: Callable[[_Segment], int] = lambda _: -1,
+    unindexed_timestamp: Callable[[Segment], int] = lambda _: -1,
 ) -> list[str]:
     """Return the reason for deleting each expired segment, oldest first, up to ``at_most``.
 

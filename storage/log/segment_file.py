@@ -389,7 +389,7 @@ class SegmentFile:
             stop = min(end // FILL_STEP * FILL_STEP + WINDOW_SIZE, self._reserved)
             try:
                 self._window = self._fs.map(file, stop - start, offset=start, write=True)
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 # It is unsafe on this file system, there are too many mappings, or the file is too
                 # short because nothing could be preallocated.
                 self.mapped = False

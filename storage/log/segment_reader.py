@@ -245,7 +245,7 @@ class SegmentReader(SegmentFile):
                     if start > end:
                         return
                     yield batch
-            except (KafkaError, OSError):
+            except KafkaError, OSError:
                 if batch is not None and self._proves_damaged(batch):
                     start = batch.position  # its length may have led astray
                 if self.damage is known:

@@ -8,7 +8,7 @@ KafkaError if the log is offline or a batch is corrupt.
 
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
-from typing import Final, NamedTuple, TypeAlias, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.protocol.records.batch import MAGIC_OFFSET, iter_records, read_header
 from kavka.protocol.records.record import Record
@@ -20,15 +20,14 @@ from kavka.storage.log.walk import walk
 _MAX_DECOMPRESSED: Final = 1 << 30  # bytes of one batch
 _INLINE_BYTES: Final = 16_384  # largest uncompressed batch that is decoded on the event loop
 
-T = TypeVar("T")
 
-Job: TypeAlias = Callable[[], None]
+type Job = Callable[[], None]
 """A blocking part of a timestamp search, to be run in a thread.
 
 A job does not access the log's state, and never raises.
 """
 
-Search: TypeAlias = Generator[Job | None, None, T]
+type Search[T] = Generator[Job | None, None, T]
 """A timestamp search, written as a generator so that it does not block the event loop.
 
 When the generator yields None, the caller may pause. When it yields a function (a job), the caller
@@ -36,7 +35,7 @@ must run the function before resuming the generator. The generator's return valu
 the search.
 """
 
-_Pick: TypeAlias = Callable[[Iterable[Record]], Record | None]
+type _Pick = Callable[[Iterable[Record]], Record | None]
 
 
 class TimestampedOffset(NamedTuple):

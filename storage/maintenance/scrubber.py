@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from functools import partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.errors import KafkaError
@@ -42,13 +42,11 @@ _READ_CREDIT_PER_SECOND: Final = 1 << 20
 _READ_COST: Final = 256 << 10  # a task and a thread take as much CPU as verifying this many bytes
 _TAIL_SHARE: Final = 16  # readers at the log end get this part of it
 
-T = TypeVar("T")
-
 
 class InThread(Protocol):
     """A function that runs a job in a thread of a disk."""
 
-    def __call__(self, job: Callable[[], T]) -> asyncio.Future[T]: ...
+    def __call__[T](self, job: Callable[[], T]) -> asyncio.Future[T]: ...
 
 
 class ScrubbedDirectory(Protocol):

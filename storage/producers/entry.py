@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import starmap
 from struct import Struct
-from typing import Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol
 
 from kavka.protocol.records.batch import MAX_SEQUENCE, NO_SEQUENCE, NO_TIMESTAMP, BatchHeader
 
@@ -58,7 +58,7 @@ _MARKER_OFFSET: Final = Struct("<q")
 _NO_MARKER: Final = _MARKER_OFFSET.pack(NO_OFFSET)
 _NO_BATCH: Final = BatchMetadata(NO_SEQUENCE, NO_SEQUENCE, NO_OFFSET, 0, NO_TIMESTAMP)
 
-PackedEntry: TypeAlias = tuple[int, int, int, bytes, bytes]
+type PackedEntry = tuple[int, int, int, bytes, bytes]
 """An entry's producer id, last timestamp, transaction's first offset, row and history."""
 
 ROW: Final = Struct(">qhiqiqiq")

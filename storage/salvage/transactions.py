@@ -60,7 +60,7 @@ class MarkerPlan:
                     for each in index.entries()
                     if self._lost_between(each.first_offset, each.last_offset + 1)
                 )
-            except (CorruptIndex, OSError):
+            except CorruptIndex, OSError:
                 self._has_indexes = False
         self._replay()
         for before, run, marker in sorted(self._wanted, key=lambda each: each[0]):

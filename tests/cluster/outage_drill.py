@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from kazoo.client import KazooClient
@@ -21,8 +21,6 @@ from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.cli import kavka
 from tests.support.zookeeper import ZooKeeper, running_zookeeper
-
-T = TypeVar("T")
 
 GROUPS = [f"group-{number}" for number in range(6)]
 RECORDS = 100  # in each partition of the topic "single", none of them consumed
@@ -140,7 +138,7 @@ class Drill:
         return self.cluster[3 if self.cluster.controller().broker_id == 2 else 2]
 
 
-def _poll(what: str, condition: Callable[[], T]) -> T:
+def _poll[T](what: str, condition: Callable[[], T]) -> T:
     """Work like ``wait_for``, but at a pace that suits conditions that are costly to check."""
     return wait_for(what, lambda: condition() or time.sleep(0.3), 60)
 

@@ -61,7 +61,7 @@ def users(zookeeper: ZooKeeper, tmp_path_factory: pytest.TempPathFactory) -> Ite
         def responds() -> bool:
             try:
                 return bool(connected[ADMIN])
-            except (ConnectionError, OSError):
+            except ConnectionError, OSError:
                 return False
 
         kafka.wait_for("Kafka to respond", responds)

@@ -87,7 +87,7 @@ def read_with_java(cluster, topic):
 def assert_read_once(read, cluster, topic):
     values, times = zip(*((each, time.monotonic()) for each in read(cluster, topic)), strict=True)
     assert list(values) == VALUES
-    pause = max(map(float.__sub__, times[1:], times))
+    pause = max(map(float.__sub__, times[1:], times, strict=False))
     print(f"{read.__name__} paused for {pause:.2f} s in {topic}")
 
 

@@ -25,7 +25,7 @@ def register(registries, first, subject, schema):
         try:
             registry = registries[attempt % len(registries)]
             response = registry.send("POST", versions(subject), {"schema": schema})
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             continue
         if response.status == 200:
             return json.loads(response.data)

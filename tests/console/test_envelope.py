@@ -5,7 +5,6 @@ import logging
 import socket
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -29,8 +28,6 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.schema import Message
 from tests.support.wire import WireClient, fetch_request, produce_request
 
-Response = TypeVar("Response", bound=Message)
-
 ALICE = b"\0\0" + codec.encode(PrincipalData(type="User", name="alice"), 0)
 HOST = bytes((192, 0, 2, 7))
 
@@ -46,7 +43,9 @@ def envelope(request: Message, version: int) -> EnvelopeRequest:
 class ForwardingClient(WireClient):
     """Client that wraps every request in an Envelope with alice as the principal."""
 
-    def call(self, request: Message, response_type: type[Response], version: int) -> Response:
+    def call[Response: Message](
+        self, request: Message, response_type: type[Response], version: int
+    ) -> Response:
         envelope_response = super().call(envelope(request, version), EnvelopeResponse, 0)
         assert envelope_response.error_code == ErrorCode.NONE, ErrorCode(
             envelope_response.error_code

@@ -34,7 +34,7 @@ def is_admitted(source: str, port: int) -> bool:
         try:
             connection.sendall(encode_request(API_VERSIONS, 0, 0, None, ApiVersionsRequest()))
             return connection.recv(1) != b""
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             return False
 
 

@@ -181,7 +181,7 @@ def test_source_rule_changes_apply_to_the_running_console(tmp_path: Path) -> Non
         def served() -> bool:
             try:
                 return browser.get("/livez").status == 200
-            except (ConnectionError, http.client.HTTPException):
+            except ConnectionError, http.client.HTTPException:
                 return False
 
         alter(Change(name, "127.0.0.0/8"))

@@ -208,11 +208,13 @@ def test_a_connection_that_is_reset_at_once_logs_no_error(caplog: pytest.LogCapt
             with socket.create_connection(listening.getsockname()) as probe:
                 probe.sendall(REQUEST)
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            Server(record_address, None, None).start([listening])
+            server = Server(record_address, None, None)
+            server.start([listening])
             reader, writer = await asyncio.open_connection(*listening.getsockname())
             writer.write(REQUEST)
             assert (await reader.readline()).startswith(b"HTTP/1.1 200")
             writer.close()
+            server.abort()  # before its socket is closed
 
     asyncio.run(run())
     assert addresses == ["127.0.0.1"]

@@ -166,7 +166,7 @@ class Pod:
                 return self.get(get["port"], get["path"], timeout)[0] < 400
             command = ("podman", "exec", self.name, *probe["exec"]["command"])
             return run(*command, check=False, timeout=timeout).returncode == 0
-        except (OSError, subprocess.TimeoutExpired):
+        except OSError, subprocess.TimeoutExpired:
             return False
 
     def _report(self, ready: bool) -> None:

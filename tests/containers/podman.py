@@ -27,6 +27,7 @@ from tests.support.image import pinned_requirements
 
 CHECKOUT = Path(__file__).resolve().parents[2]
 CACHE = Path.home() / ".cache" / "kavka-tests" / "containers"
+PYTHON = "3.15"  # as in the base of the Containerfile
 IMAGE = "localhost/kavka:latest"
 _CONTEXTS = {
     IMAGE: CHECKOUT,
@@ -129,9 +130,9 @@ def from_conda(program: str, package: str) -> Path:
 
 def _debian(path: Path) -> None:
     """Install the equivalent of the image python:slim, but without access to any package index."""
-    packages = "--include=python3-venv,ca-certificates,netbase"
-    run("debootstrap", "--variant=minbase", packages, "bookworm", path)
-    run("chroot", path, "sh", "-c", "apt-get clean && python3 -m venv /usr/local")
+    run("debootstrap", "--variant=minbase", "--include=ca-certificates,netbase", "bookworm", path)
+    run(*CONDA_FORGE, path / "opt/python", f"python={PYTHON}", cwd=CHECKOUT)  # Debian's is too old
+    run("chroot", path, "sh", "-c", "apt-get clean && /opt/python/bin/python3 -m venv /usr/local")
     (path / "etc/apt/sources.list").write_text("deb [trusted=yes] file:/mnt/debs ./\n")
     (path / "etc/pip.conf").write_text("[global]\nno-index = true\nfind-links = /mnt/wheels\n")
 
@@ -154,13 +155,20 @@ def _wheels() -> Path:
     """Download the wheels that the image and its build need."""
     file = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())
     names = [*file["build-system"]["requires"], *pinned_requirements()]
-    pip = (sys.executable, "-m", "pip", "download", "--python-version=3.11", "--only-binary=:all:")
-    return cached("wheels", names, lambda path: run(*pip, "--dest", path, *names))
+    pip = (
+        sys.executable,
+        "-m",
+        "pip",
+        "download",
+        f"--python-version={PYTHON}",
+        "--only-binary=:all:",
+    )
+    return cached("wheels", (names, PYTHON), lambda path: run(*pip, "--dest", path, *names))
 
 
 def _downloads(context: Path) -> tuple[Path, Path, Path]:
     """Return the base, the Debian packages and the wheels for a build."""
-    return cached("debian", "bookworm", _debian), _debs(context), _wheels()
+    return cached("debian", ("bookworm", PYTHON), _debian), _debs(context), _wheels()
 
 
 def build(image: str, context: Path) -> None:

@@ -99,7 +99,6 @@ def copied(
     assert all(read(old, name) == read(kafka, name) for name in TOPICS[:4])
     directory = tmp_path_factory.mktemp("earlier")
     with tarfile.open(HERE / "backup-0.5.0.tar.gz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(directory)
     copy(directory / "backup", old, "--topic", "orders")
     return {name: [each[0] for each in read(old, name)] for name in (*TOPICS, "orders")}

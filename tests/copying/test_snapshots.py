@@ -52,7 +52,6 @@ def flip(path: Path, position: int) -> None:
 
 def unpack(version: str, directory: Path) -> None:
     with tarfile.open(Path(__file__).with_name(f"backup-{version}.tar.gz")) as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
         archive.extractall(directory)
 
 

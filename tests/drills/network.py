@@ -5,7 +5,6 @@ has a further bridge for each, and links between all bridges (``links.py``). No 
 route to any other network.
 """
 
-import ctypes
 import itertools
 import os
 import shutil
@@ -23,7 +22,6 @@ SUBNET = "10.77.0"
 CLIENTS = f"{SUBNET}.254"
 ZONES = (1, 2, 3)
 _NAMESPACES = Path("/run/netns")
-_CLONE_NEWNET = 0x40000000
 _VERDICTS = {"drop": "drop", "reject": "reject with tcp reset"}
 _TABLE = """
 table ip drill {
@@ -172,21 +170,15 @@ def _ip(namespace: str, *commands: str) -> None:
     subprocess.run(["ip", "-n", namespace, "-batch", "-"], input=script, text=True, check=True)
 
 
-def _enter(descriptor: int) -> None:
-    # os.setns needs Python 3.12.
-    if ctypes.CDLL(None, use_errno=True).setns(descriptor, _CLONE_NEWNET):
-        raise OSError(ctypes.get_errno(), "cannot enter a network namespace")
-
-
 @contextmanager
 def _entered(namespace: str) -> Iterator[None]:
     with Path("/proc/thread-self/ns/net").open("rb") as original:
         with (_NAMESPACES / namespace).open("rb") as target:
-            _enter(target.fileno())
+            os.setns(target, os.CLONE_NEWNET)
         try:
             yield
         finally:
-            _enter(original.fileno())
+            os.setns(original, os.CLONE_NEWNET)
 
 
 @contextmanager

@@ -109,7 +109,7 @@ async def attack(port: int) -> int:
                 async with asyncio.timeout(TIMEOUT_SECONDS):
                     while data := await reader.read(1 << 16):
                         received += len(data)
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 pass
             finally:
                 writer.close()

@@ -7,10 +7,10 @@ moment when its outcome was known.
 
 from collections.abc import Mapping, Sequence
 from enum import Enum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
-Partition: TypeAlias = tuple[str, int]
-Value: TypeAlias = int | str
+type Partition = tuple[str, int]
+type Value = int | str
 
 
 class Outcome(Enum):
@@ -36,7 +36,7 @@ class Poll(NamedTuple):
     at: int | None = None
 
 
-Step: TypeAlias = Send | Poll
+type Step = Send | Poll
 
 
 class Op(NamedTuple):

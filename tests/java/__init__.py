@@ -124,6 +124,7 @@ def own_classes() -> Path:
         if not classes.exists():
             made = CACHE / "classes-half-done"
             shutil.rmtree(made, ignore_errors=True)
+            # The programs also run with the releases in _ON_OLD_JAVA.
             options = ("-17", "-proc:none", "-nowarn", "-cp", used, "-d", made)
             subprocess.run(["java", *JVM_FLAGS, *compiler, *options, *sources], check=True)
             made.rename(classes)

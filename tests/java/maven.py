@@ -31,7 +31,7 @@ LIBRARIES = {
     "1.1": _kafka("kafka_2.12:1.1.0"),
     "0.11": _kafka("kafka_2.12:0.11.0.3"),
     "0.10": _kafka("kafka_2.11:0.10.2.2"),
-    "compiler": ["org.eclipse.jdt:ecj:3.33.0"],  # for our own programs: a JRE has none
+    "compiler": ["org.eclipse.jdt:ecj:3.47.0"],  # for our own programs: a JRE has none
 }
 _COORDINATES = ("groupId", "artifactId", "version", "classifier")
 

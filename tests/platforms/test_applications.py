@@ -21,47 +21,28 @@ class Application(NamedTuple):
     installer: str = "uv"
 
 
+# Few compiled packages had a wheel for Python 3.15 before these days.
 APPLICATIONS = {
-    "fastapi-0.110": Application(
-        "2024-03-01", "fastapi==0.110.0 jinja2 pyjwt[crypto] python-multipart uvicorn", FASTAPI
+    "fastapi-0.120": Application(
+        "2026-10-20", "fastapi==0.120.0 jinja2 pyjwt[crypto] python-multipart uvicorn", FASTAPI
     ),
     "fastapi-0.115-pyopenssl-24.3": Application(
-        "2024-12-15",
-        "fastapi==0.115.6 jinja2 pyopenssl==24.3.0 python-multipart uvicorn",
+        "2026-11-01",
+        "fastapi==0.115.12 jinja2 pyopenssl==24.3.0 python-multipart uvicorn",
         f"{FASTAPI}; import OpenSSL.SSL",
         installer="pip",
     ),
-    "django-4.2": Application(
-        "2024-03-01",
-        "click cramjam django==4.2.10 jsonschema kazoo protobuf psutil pyjwt[crypto] regex",
+    "django-5.2": Application(
+        "2026-11-01",
+        "click cramjam django==5.2.18 jsonschema kazoo protobuf psutil pyjwt[crypto] regex",
         "import django.conf; django.conf.settings.configure(); django.setup()",
-    ),
-    # Their Starlette would warn when it imports a recent python-multipart, and the checks fail on
-    # any warning.
-    "pydantic-1": Application(
-        "2024-03-01", "fastapi==0.99.1 pydantic==1.10.12 python-multipart uvicorn", FASTAPI
-    ),
-    "pydantic-2.4": Application(
-        "2024-03-01", "fastapi==0.104.1 pydantic==2.4.2 python-multipart uvicorn", FASTAPI
-    ),
-    # What the constraints file of Airflow 3.0 says about the packages that Kavka uses.
-    "airflow-3.0": Application(
-        "2025-05-30",
-        """
-        anyio==4.9.0 attrs==25.3.0 cffi==1.17.1 click==8.2.1 cryptography==42.0.8 fastapi==0.115.12
-        h11==0.16.0 jinja2==3.1.6 jsonschema==4.24.0 jsonschema-specifications==2025.4.1
-        markupsafe==3.0.2 msgspec==0.19.0 protobuf==4.25.8 psutil==7.0.0 pydantic==2.11.5
-        pyjwt==2.10.1 python-multipart==0.0.20 referencing==0.36.2 regex==2024.11.6
-        starlette==0.46.2 uvicorn==0.34.2 uvloop==0.21.0 zstandard==0.23.0
-        """,
-        FASTAPI,
     ),
 }
 
 
 @pytest.mark.parametrize("name", APPLICATIONS)
 def test_installation_beside_an_application(name, wheel, tmp_path):
-    if sys.version_info[:2] != (3, 11):
+    if sys.version_info[:2] != (3, 15):
         unavailable("the oldest packages have wheels only for the oldest Python")
     application = APPLICATIONS[name]
     python = tmp_path / "bin/python"

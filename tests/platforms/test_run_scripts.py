@@ -72,7 +72,7 @@ def test_an_old_python_is_rejected_before_it_creates_the_environment(checkout, s
     make_old(checkout / "bin/python3")
     status, errors = run(checkout, script)
     assert status == 1
-    assert "needs Python 3.11 or newer, but python3 is" in errors
+    assert "needs Python 3.15 or newer, but python3 is" in errors
     assert not (checkout / ".venv").exists()
 
 

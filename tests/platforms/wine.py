@@ -53,11 +53,13 @@ def windows_environment(version: str, wheel: Path) -> Environment:
     name = f"windows-{version}"
     environment = Environment([*WINE, CACHE / name / "Scripts/python.exe"], VARIABLES)
 
+    pip = ("-m", "pip", *INSTALL, "--ignore-requires-python")
+
     def create(directory: Path) -> None:
         run(*WINE, base / "python.exe", "-m", "venv", directory, env=VARIABLES)
-        environment.run("-m", "pip", *INSTALL, wheel, *TEST_TOOLS)
+        environment.run(*pip, wheel, *TEST_TOOLS)
 
     cached("wine", VARIABLES, create_prefix)
     cached(name, install_inputs(), create)
-    environment.run("-m", "pip", *INSTALL, "--force-reinstall", "--no-deps", wheel)
+    environment.run(*pip, "--force-reinstall", "--no-deps", wheel)
     return environment

@@ -65,7 +65,7 @@ def rejection_reason(broker: BrokerProcess, *data: bytes) -> str:
             for chunk in data:
                 connection.sendall(chunk)
             assert connection.recv(1) == b""
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             pass  # closed while we were sending
         return closing_line(broker, connection.getsockname())
 

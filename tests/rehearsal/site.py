@@ -67,7 +67,7 @@ def eventually(attempt: Callable[[], Any], patience: float = PATIENCE) -> Any:
     while True:
         try:
             return attempt()
-        except (AssertionError, OSError):
+        except AssertionError, OSError:
             waited = time.monotonic() - started
             if waited > patience:
                 raise
@@ -327,7 +327,7 @@ class Site(ABC):
         try:
             with self.probe(address, user, **options) as probe:
                 return any(each.partitions for each in probe.metadata().topics)
-        except (ConnectionError, PermissionError, ssl.SSLError):
+        except ConnectionError, PermissionError, ssl.SSLError:
             return False
 
     def metadata(self, broker: Broker | None = None) -> MetadataResponse:

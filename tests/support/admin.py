@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from confluent_kafka import Producer
 
@@ -11,10 +10,8 @@ from kavka.client.settings import open_cluster, parse_settings
 from kavka.protocol.errors import ErrorCode, KafkaError
 from tests.support.cli import HasAddress
 
-T = TypeVar("T")
 
-
-def run_admin(broker: HasAddress, work: Callable[[ClusterClient], Awaitable[T]]) -> T:
+def run_admin[T](broker: HasAddress, work: Callable[[ClusterClient], Awaitable[T]]) -> T:
     """Connect an admin client to the broker, run ``work`` with it and return the result."""
 
     async def run() -> T:

@@ -13,7 +13,6 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeVar
 
 from tests.support.fork_server import Forked, fork_broker
 
@@ -171,10 +170,7 @@ def running_broker(
             assert broker.stop() == 0, broker.log()
 
 
-T = TypeVar("T")
-
-
-def wait_for(what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
+def wait_for[T](what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
     """Poll until ``condition()`` returns a true value, and return that value.
 
     Choose ``timeout`` for an idle machine: it is multiplied by ``TIMEOUT_FACTOR``.
@@ -188,7 +184,7 @@ def wait_for(what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:
     raise AssertionError(f"timed out after {timeout} s waiting for {what}")
 
 
-async def until(condition: Callable[[], T]) -> T:
+async def until[T](condition: Callable[[], T]) -> T:
     """Run the event loop until ``condition()`` returns a true value, and return that value."""
     async with asyncio.timeout(30 * TIMEOUT_FACTOR):
         while not (result := condition()):

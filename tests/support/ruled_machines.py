@@ -100,7 +100,7 @@ class Machine(BrokerProcess):
                 if user is not None:
                     log_in(wire, user)
                 return wire.call(request, k32.DescribeConfigsResponse, 1).results[0].error_code == 0
-        except (ConnectionError, EOFError):
+        except ConnectionError, EOFError:
             return False
 
 

@@ -3,7 +3,7 @@
 import os
 import socket
 import struct
-from typing import Self, TypeVar
+from typing import Self
 
 from kavka.protocol import codec, headers
 from kavka.protocol.keys import CONSOLE_CLIENT_ID
@@ -26,8 +26,6 @@ from kavka.protocol.messages.k19_create_topics import (
     CreateTopicsResponse,
 )
 from kavka.protocol.schema import Message
-
-ResponseT = TypeVar("ResponseT", bound=Message)
 
 # Tests under ``compatibility`` prepare their data with current API versions, like the console.
 CLIENT_ID = CONSOLE_CLIENT_ID if os.environ.get("KAVKA_TEST_COMPATIBILITY") else "wire"
@@ -74,7 +72,9 @@ class WireClient:
         self.socket.sendall(frame)
         return self._correlation_id
 
-    def receive(self, response_class: type[ResponseT], version: int) -> ResponseT:
+    def receive[ResponseT: Message](
+        self, response_class: type[ResponseT], version: int
+    ) -> ResponseT:
         """Return the next response, or raise ConnectionError if the broker disconnected."""
         frame = self.receive_frame()
         if not frame:
@@ -97,7 +97,9 @@ class WireClient:
             data += chunk
         return bytes(data)
 
-    def call(self, request: Message, response_class: type[ResponseT], version: int) -> ResponseT:
+    def call[ResponseT: Message](
+        self, request: Message, response_class: type[ResponseT], version: int
+    ) -> ResponseT:
         """Send a request and wait for its response."""
         self.send(request, version)
         return self.receive(response_class, version)

@@ -4,12 +4,11 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def finish(work: Generator[object, None, T], after_step: Callable[[], object] = lambda: None) -> T:
+def finish[T](
+    work: Generator[object, None, T], after_step: Callable[[], object] = lambda: None
+) -> T:
     """Run ``work`` to its end, and return its result."""
     while True:
         try:

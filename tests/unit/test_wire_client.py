@@ -44,7 +44,7 @@ class Peer:
                 if response is None:
                     break
                 writer.write(response)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

@@ -124,8 +124,6 @@ def settings(storage_format: int, directory: Path) -> dict[str, str]:
 def unpack(storage_format: int, directory: Path) -> dict[str, str]:
     """Unpack a sample into ``directory``, and return the settings of a broker for it."""
     with tarfile.open(archive(storage_format)) as tar:
-        # Debian 12 has Python 3.11.2, which is older than extraction filters.
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(directory)
     return settings(storage_format, directory)
 

@@ -1,6 +1,6 @@
 /* A preloaded library that lets clock.py skip time for a tree of processes. Linux with glibc only.
  *
- * libfaketime would do, but it hangs the locks of Python 3.11.
+ * libfaketime would do, but it hangs Python's locks.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

@@ -19,7 +19,9 @@ class SimulatedClock:
     def __init__(self, directory: Path) -> None:
         library = directory / "clock.so"
         source = Path(__file__).with_suffix(".c")
-        subprocess.run(["gcc", "-O2", "-shared", "-fPIC", "-o", library, source], check=True)
+        subprocess.run(
+            ["gcc", "-std=gnu2x", "-O2", "-shared", "-fPIC", "-o", library, source], check=True
+        )
         timeline = directory / "timeline"
         with timeline.open("w+b") as file:
             file.truncate(_FILE_BYTES)

@@ -32,7 +32,7 @@ def _is_busy(pid: int) -> bool:
             state = (thread / "stat").read_text().rpartition(") ")[2][0]
             if state in "RD":
                 return True
-    except (FileNotFoundError, ProcessLookupError):  # a thread has just ended
+    except FileNotFoundError, ProcessLookupError:  # a thread has just ended
         return True
     return False
 

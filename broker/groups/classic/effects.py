@@ -1,7 +1,7 @@
 """Side effects that a classic group returns to its caller: responses and record writes."""
 
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kavka.broker.groups.classic.membership import ClassicMember
 from kavka.broker.groups.model import (
@@ -42,7 +42,7 @@ class StoreGroup(NamedTuple):
     image: GroupImage
 
 
-GroupEffect: TypeAlias = RespondToJoin | RespondToSync | StoreGroup | RebalanceEvent
+type GroupEffect = RespondToJoin | RespondToSync | StoreGroup | RebalanceEvent
 """An action that a classic group asks the coordinator to carry out.
 
 The action is to send a response, to write the group metadata, or to add a :class:`RebalanceEvent`
@@ -57,7 +57,7 @@ class StoreOutcome(NamedTuple):
     is_overdue: bool
 
 
-WhenStored: TypeAlias = Callable[[StoreOutcome, Moment], None]
+type WhenStored = Callable[[StoreOutcome, Moment], None]
 
 
 class EffectQueue:

@@ -2,9 +2,8 @@
 
 from bisect import insort
 from collections.abc import Iterable
-from typing import TypeAlias
 
-MemberSet: TypeAlias = int
+type MemberSet = int
 """A set of members, in which bit ``n`` stands for member number ``n``."""
 
 

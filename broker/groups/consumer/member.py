@@ -9,7 +9,7 @@ previous owner has released it.
 from collections.abc import Callable, Container, Mapping
 from enum import IntEnum
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 JOIN_EPOCH: Final = 0
 LEAVE_EPOCH: Final = -1
@@ -24,7 +24,7 @@ class TopicIdPartition(NamedTuple):
     partition: int
 
 
-PartitionSet: TypeAlias = frozenset[TopicIdPartition]
+type PartitionSet = frozenset[TopicIdPartition]
 
 NO_PARTITIONS: Final[PartitionSet] = frozenset()
 

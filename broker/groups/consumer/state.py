@@ -6,7 +6,7 @@ the same state.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kavka.broker.groups.consumer.assignors import MemberSubscription, Subscriptions
 from kavka.broker.groups.consumer.member import (
@@ -80,9 +80,7 @@ class CurrentAssignment(NamedTuple):
     assignment_epochs: Mapping[TopicIdPartition, int]
 
 
-Update: TypeAlias = (
-    SetGroup | SetMember | DropMember | SetTarget | SetTargetEpoch | SetCurrent | SetRegex
-)
+type Update = SetGroup | SetMember | DropMember | SetTarget | SetTargetEpoch | SetCurrent | SetRegex
 
 
 class ConsumerGroupData:

@@ -1,15 +1,12 @@
 """Computations that a large group runs in slices, and a small group at once."""
 
 from collections.abc import Generator
-from typing import TypeAlias, TypeVar
 
-T = TypeVar("T")
-
-Steps: TypeAlias = Generator[int, None, T]
+type Steps[T] = Generator[int, None, T]
 """A computation that yields the cost of each step, as a ``WorkQueue`` counts it."""
 
 
-def at_once(steps: Steps[T]) -> T:
+def at_once[T](steps: Steps[T]) -> T:
     """Run all steps, and return the result."""
     try:
         while True:

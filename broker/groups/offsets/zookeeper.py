@@ -53,7 +53,7 @@ async def read(store: MetadataStore, group_id: str, partition: TopicPartition) -
     try:
         data, _ = await store.get(_path(group_id, partition))
         return int(data)
-    except (NoNode, ValueError):
+    except NoNode, ValueError:
         return None
     except StoreError as error:
         raise KafkaError(ErrorCode.UNKNOWN_SERVER_ERROR, str(error)) from error

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 from copy import copy
 from types import MappingProxyType
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.broker.groups.consumer.member import (
     JOIN_EPOCH,
@@ -16,7 +16,7 @@ from kavka.broker.groups.consumer.member import (
 from kavka.protocol.records import share_groups as stored
 from kavka.protocol.records.consumer_groups import TopicPartitions
 
-ShareRecord: TypeAlias = tuple[stored.Key, stored.Value | None]
+type ShareRecord = tuple[stored.Key, stored.Value | None]
 
 _INITIAL_EPOCH: Final = 1  # epoch of the empty assignment, so the first member gets epoch 2
 

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from itertools import groupby
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from kavka.replication.store.sizes import CONCURRENT_CHANGES
 from kavka.runtime.time_slicing import iterate_results
@@ -10,10 +10,8 @@ from kavka.runtime.time_slicing import iterate_results
 if TYPE_CHECKING:
     from kavka.broker.security.acl.model import AclBinding, ResourcePattern
 
-R = TypeVar("R")
 
-
-async def change_patterns(
+async def change_patterns[R](
     change: "Callable[[ResourcePattern], Awaitable[R]]",
     bindings: "Mapping[ResourcePattern, Iterable[AclBinding]]",
 ) -> "AsyncIterator[tuple[ResourcePattern, R]]":

@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Set
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.broker.security.acl.model import (
     WILDCARD,
@@ -18,7 +18,7 @@ from kavka.runtime.time_slicing import SlicedWork, sort_in_slices
 
 _NO_ENTRIES: Final[frozenset[AclEntry]] = frozenset()
 
-_ClientKey: TypeAlias = tuple[Resource, str, str]  # with the principal and the normalized host
+type _ClientKey = tuple[Resource, str, str]  # with the principal and the normalized host
 
 
 class AclTable:
@@ -142,13 +142,13 @@ def bare_host(host: str) -> str:
     host = host.removeprefix("/")
     if ":" not in host:
         return host
-    from ipaddress import ip_address
+    from ipaddress import IPv6Address, ip_address
 
     address, _, _zone = host.partition("%")
     try:
         parsed = ip_address(address)
     except ValueError:
         return host
-    if parsed.version == 6 and parsed.ipv4_mapped is not None:
+    if isinstance(parsed, IPv6Address) and parsed.ipv4_mapped is not None:
         return str(parsed.ipv4_mapped)
     return ":".join(f"{int(group, 16):x}" for group in parsed.exploded.split(":"))

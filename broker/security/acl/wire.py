@@ -1,7 +1,7 @@
 """Conversion and validation of the ACLs and filters in CreateAcls, DescribeAcls and DeleteAcls."""
 
 from enum import IntEnum
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from kavka.broker.security.acl.model import (
     CLUSTER_NAME,
@@ -23,8 +23,6 @@ NO_AUTHORIZER = (
     "No Authorizer is configured on the broker. To use ACLs, set "
     "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
 )
-
-E = TypeVar("E", bound=IntEnum)
 
 
 class AclFilterFields(Protocol):
@@ -93,7 +91,7 @@ def description(binding: AclBinding) -> str:
     return f"{pattern} {entry.principal} {verb} {entry.operation.kafka_name} from {entry.host}"
 
 
-def _known(codes: type[E], code: int, what: str) -> E:
+def _known[E: IntEnum](codes: type[E], code: int, what: str) -> E:
     try:
         member = codes(code)
     except ValueError:
@@ -103,7 +101,7 @@ def _known(codes: type[E], code: int, what: str) -> E:
     return member
 
 
-def _one(codes: type[E], code: int, what: str) -> E:
+def _one[E: IntEnum](codes: type[E], code: int, what: str) -> E:
     member = _known(codes, code, what)
     if member.name == "ANY":
         raise _invalid(f"An ACL cannot be created with the {what} ANY")

@@ -206,7 +206,7 @@ def parse_keys(document: bytes) -> list[VerificationKey]:
     """
     try:
         entries = json.loads(document)["keys"]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         raise JwksError('the document is not a JSON object with "keys"') from None
     if not isinstance(entries, list):
         raise JwksError('"keys" is not a list')
@@ -231,7 +231,7 @@ def _parse_key(entry: Mapping[str, Any]) -> VerificationKey | None:
             return None
         if entry.get("alg") is not None:
             algorithms &= {entry["alg"]}
-    except (PyJWTError, TokenError, ValueError, KeyError, TypeError, AttributeError, OverflowError):
+    except PyJWTError, TokenError, ValueError, KeyError, TypeError, AttributeError, OverflowError:
         return None
     key_id = entry.get("kid")
     return VerificationKey(key_id if isinstance(key_id, str) else None, algorithms, public)

@@ -104,7 +104,7 @@ def base64url_decode(text: str) -> bytes:
 def _object(text: str, part: str) -> dict[str, Any]:
     try:
         value = json.loads(base64url_decode(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise TokenError(f"the token's {part} is not valid JSON") from None
     if not isinstance(value, dict):
         raise TokenError(f"the token's {part} is not a JSON object")

@@ -70,7 +70,7 @@ class Handshake:
             if stream is None:
                 return
             finished = stream.do_handshake(is_first=self._steps == 1)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             self._start_reading()
             return
         except EOFError:

@@ -247,7 +247,7 @@ class TlsStream:
                     sent = self._sock.send(head)
                 else:
                     sent = platform.send_buffers(self._sock, [head, *unsent[1:_VECTOR_MAX]])
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return False
             self.backlog -= sent
             sent += self._offset

@@ -372,7 +372,7 @@ class DelayedShareFetch(DelayedOperation):
         encrypted_size = sum(each.size for each in slices if isinstance(each, EncryptedSlice))
         if encrypted_size > INLINE_DECRYPTION_BYTES_MAX:
             return True
-        return any(map(self._must_verify, results, slices))
+        return any(map(self._must_verify, results, slices, strict=False))
 
     def _must_verify(self, result: PartitionResult, records: FetchSlice) -> bool:
         assert result.share is not None
@@ -397,7 +397,9 @@ class DelayedShareFetch(DelayedOperation):
         self, results: Sequence[PartitionResult], slices: Sequence[FetchSlice]
     ) -> None:
         try:
-            self._respond(results, await asyncio.gather(*map(self._prepare, results, slices)))
+            self._respond(
+                results, await asyncio.gather(*map(self._prepare, results, slices, strict=False))
+            )
         except Exception as error:
             self.pending.fail(error)
         finally:

@@ -22,7 +22,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from kavka.broker.share.state.model import ACKNOWLEDGED, ARCHIVED, ARCHIVING, AVAILABLE, StateBatch
 from kavka.config.limits import SHARE_WINDOW_EXCESS_MAX
@@ -115,7 +115,7 @@ class Span:
         self.rejected = False  # by its last acknowledgement; this is not stored
 
 
-Change: TypeAlias = list[Span]
+type Change = list[Span]
 """The spans (offset ranges) whose new states are being stored by one write.
 
 When the write has ended, the caller passes the list to ``commit`` or ``roll_back``.

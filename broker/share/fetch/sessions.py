@@ -1,7 +1,7 @@
 """Share sessions: the partitions that a member fetches from this broker (``ShareSessionCache``)."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.config.limits import SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSIONS_PARTITIONS_TOTAL_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -14,7 +14,7 @@ INITIAL_EPOCH: Final = 0
 FINAL_EPOCH: Final = -1
 _EPOCH_MAX: Final = 2**31 - 1
 
-TopicIdPartition: TypeAlias = tuple[bytes, int]
+type TopicIdPartition = tuple[bytes, int]
 
 
 class SessionPartition:

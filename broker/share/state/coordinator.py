@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from enum import Enum
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.broker.coordination.journal import Journal, KeyValue
 from kavka.broker.coordination.ownership import PartitionOwnership
@@ -50,9 +50,9 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.groups")
 
-Outcome: TypeAlias = ShareState | KafkaError | None
+type Outcome = ShareState | KafkaError | None
 """The result of an operation: the state after a read, None after a modification, or an error."""
-Respond: TypeAlias = Callable[[Outcome], None]
+type Respond = Callable[[Outcome], None]
 
 _UNCOMPRESSED: Final = 0
 _STORED_STATES: Final = frozenset({AVAILABLE, ACKNOWLEDGED, ARCHIVING, ARCHIVED})

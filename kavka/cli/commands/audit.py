@@ -154,7 +154,7 @@ def _warn_of_other_clusters(directory: str) -> None:
 
     try:
         meta = read_meta(FileSystem(), directory)
-    except (LogDirectoryError, OSError):
+    except LogDirectoryError, OSError:
         meta = None
     cluster_id = None if meta is None else meta.cluster_id
     asyncio.run(warn_of_local_target(cluster_id, f"the audit log in {directory}"))

@@ -6,7 +6,7 @@ They work with the built-in registry and with any Confluent-compatible one.
 import functools
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 import click
@@ -21,7 +21,6 @@ from kavka.schemas import LEVELS, SCHEMA_TYPES
 if TYPE_CHECKING:
     from kavka.client.registry.client import Definition, Registered, RegistryClient
 
-T = TypeVar("T")
 
 _MODES: Final = ("READWRITE", "READONLY", "IMPORT")
 _VERSION: Final = click.IntRange(1, 2**31 - 1)
@@ -36,7 +35,7 @@ class _Registry:
         self._connection = connection
         self._client = registry_client(connection, url, uses_brokers=False)
 
-    def run(self, work: "Callable[[RegistryClient], Awaitable[T]]") -> T:
+    def run[T](self, work: "Callable[[RegistryClient], Awaitable[T]]") -> T:
         """Call ``work`` with the registry client, and return its result.
 
         Raises ClickException on failure.

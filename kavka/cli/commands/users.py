@@ -11,7 +11,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager, suppress
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import click
 
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 _MECHANISM_NAMES: Final = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 _INSTANCE_USER: Final = "instance"  # a super user that no administrator chose
 
-T = TypeVar("T")
 
 CONFIG: Final = click.option(
     "--config",
@@ -80,7 +79,7 @@ class _Target(NamedTuple):
         context = selected_context({"config": self.path, "set": self.assignments})
         return ConnectionOptions(self.servers, self.file, {}, context)
 
-    def run(
+    def run[T](
         self,
         on_store: "Callable[[OverrideStore], Awaitable[T]]",
         on_broker: "Callable[[ClusterClient], Awaitable[T]]",
@@ -385,7 +384,7 @@ async def write_changes(store: "OverrideStore", changes: "list[CredentialChange]
             raise ConfigError("", str(error))
 
 
-def run_on_store(
+def run_on_store[T](
     path: str | None,
     assignments: tuple[str, ...],
     work: "Callable[[OverrideStore], Awaitable[T]]",

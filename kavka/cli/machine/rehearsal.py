@@ -81,7 +81,7 @@ def _has_had_a_key(directory: str) -> bool:
     """Return whether a broker has loaded a key there, which a dynamic config may supply again."""
     try:
         found = meta.read_meta(FileSystem(), directory)
-    except (OSError, meta.LogDirectoryError):  # the broker reports it
+    except OSError, meta.LogDirectoryError:  # the broker reports it
         return False
     return found is not None and bool(found.key_ids)
 
@@ -89,7 +89,7 @@ def _has_had_a_key(directory: str) -> bool:
 def _has_program(command: str) -> bool:
     try:
         return shutil.which(shlex.split(command)[0]) is not None
-    except (IndexError, ValueError):  # no word, or an open quote
+    except IndexError, ValueError:  # no word, or an open quote
         return False
 
 

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import click
 
@@ -23,8 +23,6 @@ from kavka.client.errors import unwrap
 from kavka.client.properties import ConsumerProperties
 from kavka.protocol.messages.k02_list_offsets import LATEST
 from kavka.protocol.topics import TopicPartition
-
-T = TypeVar("T")
 
 _GRACE_SECONDS: Final = 5.0  # for a request that is in flight when --timeout-ms expires
 
@@ -65,7 +63,7 @@ class Waiting:
         """Start the idle timeout again."""
         self._since = self._now()
 
-    async def limited(self, call: Awaitable[T]) -> T | None:
+    async def limited[T](self, call: Awaitable[T]) -> T | None:
         """Return the result of ``call``, or None if it blocks a script beyond the idle timeout."""
         timeout = self._options.idle_timeout
         if timeout is None or not is_script():

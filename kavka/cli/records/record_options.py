@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Container, Mapping
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -16,7 +16,6 @@ from kavka.config.option import ConfigError
 if TYPE_CHECKING:
     from kavka.client.consumer.deserializers import RecordDecoder
 
-T = TypeVar("T")
 
 _NAMES: Final = (
     "auto, schema (Avro, Protobuf or JSON Schema, through the schema registry), string, json, "
@@ -44,7 +43,7 @@ def with_defaults(connection: ConnectionOptions, defaults: Mapping[str, str]) ->
     return connection._replace(properties={**defaults, **connection.settings().values})
 
 
-def usable_properties(
+def usable_properties[T](
     parse: Callable[[Mapping[str, str]], T], values: Mapping[str, str], essential: Container[str]
 ) -> T:
     """Parse client properties, leaving out with a warning those that cannot be honoured.

@@ -111,5 +111,5 @@ class RecordPrinter:
 def _is_file(stream: TextIO) -> bool:
     try:
         return stat.S_ISREG(os.fstat(stream.fileno()).st_mode)
-    except (OSError, ValueError):  # the stream has no file descriptor
+    except OSError, ValueError:  # the stream has no file descriptor
         return False

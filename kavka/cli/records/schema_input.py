@@ -127,7 +127,7 @@ def key_serializer(properties: Mapping[str, str]) -> RecordEncoder | None:
             return record
         try:
             return record._replace(key=int(record.key).to_bytes(_KEY_SIZES[name], signed=True))
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise Rejected(f"Key: not a number in the range of {name}") from None
 
     return encode

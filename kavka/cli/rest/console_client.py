@@ -10,7 +10,7 @@ import os
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import IO, TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import click
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from kavka.runtime.http_client import HttpClient, Origin
 
 
-T = TypeVar("T")
 Query = Mapping[str, object]
 """Query parameters. Parameters whose value is None are omitted."""
 
@@ -115,11 +114,11 @@ class ConsoleClient:
                 words += [option, value]
         return sanitize(shell_words(*words))
 
-    def get(self, path: str, kind: type[T], query: Query | None = None) -> T:
+    def get[T](self, path: str, kind: type[T], query: Query | None = None) -> T:
         """Send a GET request and decode the response as ``kind``."""
         return self._decode(self._request("GET", path, query), kind)
 
-    def send(self, method: str, path: str, kind: type[T], body: object = None) -> T:
+    def send[T](self, method: str, path: str, kind: type[T], body: object = None) -> T:
         """Send a request with a JSON body, and decode the response as ``kind``.
 
         If the response is expected to be empty, pass ``object`` as ``kind``.
@@ -127,7 +126,7 @@ class ConsoleClient:
         content = None if body is None else ("application/json", json.dumps(body).encode())
         return self._decode(self._request(method, path, None, content), kind)
 
-    def upload(self, path: str, kind: type[T], files: Mapping[str, bytes], query: Query) -> T:
+    def upload[T](self, path: str, kind: type[T], files: Mapping[str, bytes], query: Query) -> T:
         """Upload files in a multipart PUT request, like ``curl -F``."""
         boundary = os.urandom(16).hex()
         head = f'--{boundary}\r\nContent-Disposition: form-data; name="{{}}"\r\n\r\n'
@@ -254,7 +253,7 @@ class ConsoleClient:
             # OpenSSL takes only ASCII, but comments around the certificates may be in any language.
             pem = read_text(self._ca_file).encode("ascii", "ignore").decode()
             context = default_context(pem or "\n")  # "" selects the system's CAs
-        except (OSError, TextError):
+        except OSError, TextError:
             raise click.UsageError(
                 f"Cannot read a certificate from {self._ca_file}. Specify a PEM file, such as "
                 "ca.crt"
@@ -304,14 +303,14 @@ class ConsoleClient:
                 f"Cannot reach the console at {self._url} ({reason}). {hint}"
             ) from None
 
-    def _decode(self, response: "HTTPResponse", kind: type[T]) -> T:
+    def _decode[T](self, response: "HTTPResponse", kind: type[T]) -> T:
         import msgspec
 
         with self._translate_errors():
             data = self._client().read(response, _RESPONSE_BYTES_MAX)
         try:
             return msgspec.json.decode(data or b"null", type=kind)
-        except (msgspec.DecodeError, UnicodeDecodeError):
+        except msgspec.DecodeError, UnicodeDecodeError:
             raise click.ClickException(
                 f"Unexpected response from {self._url} (status {response.status}). Check that "
                 "--console points to a Kavka console of this release"

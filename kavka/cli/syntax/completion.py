@@ -76,7 +76,7 @@ def _names(option: str, context: click.Context, _: click.Parameter, start: str) 
         done = subprocess.run(
             line, input=b"", capture_output=True, env=environment, timeout=_TIMEOUT_SECONDS
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return []
     names = done.stdout.decode(errors="replace").splitlines()
     return [name for name in names if name.startswith(start) and _SAFE_NAME.fullmatch(name)]

@@ -294,7 +294,7 @@ def parse_address(address: str) -> tuple[str, int]:
         [endpoint] = parse_endpoints("advertised.listeners", f"X://{whole}", {"X": "PLAINTEXT"})
         if _NUMERIC.fullmatch(endpoint.host):
             ip_address(endpoint.host)
-    except (ConfigError, ValueError):
+    except ConfigError, ValueError:
         message = tr("Invalid address %(address)s. Use HOST or HOST:PORT", address=repr(address))
         raise ConfigError("advertised.listeners", message) from None
     return endpoint.host, endpoint.port

@@ -204,5 +204,5 @@ def _unquote(value: str) -> str:
         return value
     try:
         return str(ast.literal_eval(value))
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return value

@@ -43,7 +43,7 @@ async def dead_letter_warning(cluster: ClusterClient, group: str) -> str | None:
     try:
         async with asyncio.timeout(_WARNING_SECONDS):
             return next(iter(await dead_letter_warnings(cluster, [group])), None)
-    except (TimeoutError, BrokerUnavailable, KafkaError):
+    except TimeoutError, BrokerUnavailable, KafkaError:
         return None
 
 

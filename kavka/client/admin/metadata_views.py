@@ -39,7 +39,7 @@ async def read_views(cluster: ClusterClient, nodes: Iterable[int]) -> Views:
         try:
             async with asyncio.timeout(_SECONDS):
                 return node, await cluster.send(request, MetadataResponse, node, min_version=1)
-        except (KafkaError, BrokerUnavailable, TimeoutError):
+        except KafkaError, BrokerUnavailable, TimeoutError:
             return node, None
 
     return {node: view for node, view in await asyncio.gather(*map(read, nodes)) if view}

@@ -150,7 +150,7 @@ async def read_report(brokers: "RequestSender", node: int | None) -> DescribeHea
     """Return a broker's health report, or None if the broker does not provide it in time."""
     try:
         return await request_report(brokers, node)
-    except (BrokerUnavailable, KafkaError, TimeoutError):
+    except BrokerUnavailable, KafkaError, TimeoutError:
         return None
 
 
@@ -192,7 +192,7 @@ async def available_groups(cluster: "ClusterClient") -> tuple[list[GroupListing]
     """List the groups on the brokers that respond. Also return whether all brokers responded."""
     try:
         return await list_groups(cluster), True
-    except (BrokerUnavailable, KafkaError):
+    except BrokerUnavailable, KafkaError:
         errors: dict[int, Exception] = {}
         return await list_groups(cluster, errors=errors), not errors
 

@@ -123,7 +123,7 @@ async def _auto(data: bytes, source: Source) -> Decoded:
         return _as_bytes(data)
     try:
         decoded = _parsed(text)
-    except (msgspec.DecodeError, ValueError, RecursionError):
+    except msgspec.DecodeError, ValueError, RecursionError:
         decoded = Decoded("string", text, text)
     return _as_bytes(data) if decoded.format == "string" and _BINARY.search(data) else decoded
 

@@ -9,7 +9,7 @@ import uuid
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from kavka.client.admin.topics import Topic, describe_topics, id_text
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
@@ -51,15 +51,6 @@ from kavka.protocol.messages.k14_sync_group import (
 )
 from kavka.protocol.schema import Message
 from kavka.protocol.topics import TopicPartition
-
-A = TypeVar(
-    "A",
-    JoinGroupResponse,
-    SyncGroupResponse,
-    HeartbeatResponse,
-    LeaveGroupResponse,
-    k68.ConsumerGroupHeartbeatResponse,
-)
 
 _TYPE: Final = "consumer"
 _VERSION: Final = b"\0\0"  # version prefix of assignments
@@ -129,9 +120,15 @@ class Membership(ABC):
 
         unwrap(await send_to_coordinators(self._cluster, [self._group], send), self._group)
 
-    async def _send_to_coordinator(
-        self, request: Message, response_type: type[A], timeout: float | None = None
-    ) -> A:
+    async def _send_to_coordinator[
+        A: (
+            JoinGroupResponse,
+            SyncGroupResponse,
+            HeartbeatResponse,
+            LeaveGroupResponse,
+            k68.ConsumerGroupHeartbeatResponse,
+        )
+    ](self, request: Message, response_type: type[A], timeout: float | None = None) -> A:
         """Send a request to the coordinator, retrying retriable errors.
 
         The caller must check the response for any other error code.

@@ -60,7 +60,7 @@ class Prefilter:
             if not spans:
                 return []
             return list(parse_records(b"".join(spans), header._replace(records_count=len(spans))))
-        except (IndexError, KafkaError):
+        except IndexError, KafkaError:
             return None
 
     def _spans(self, data: bytes, count: int, needles: Needles) -> list[bytes] | None:
@@ -196,7 +196,7 @@ def _value_test(where: Filter) -> Callable[[bytes], bool] | None:
         try:
             # The parser does not check the UTF-8 of the fields that it skips.
             return test(decode(value if value.isascii() else value.decode()))
-        except (msgspec.DecodeError, ValueError, ArithmeticError, RecursionError):
+        except msgspec.DecodeError, ValueError, ArithmeticError, RecursionError:
             return True  # it may be an array, or JSON that only the matcher can read
 
     return may_match

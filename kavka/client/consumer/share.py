@@ -235,7 +235,7 @@ class ShareConsumer:
         try:
             response = await self._cluster.send(request, fetch.ShareFetchResponse, node)
             raise_on_error(response.error_code, response.error_message)
-        except (KafkaError, BrokerUnavailable):
+        except KafkaError, BrokerUnavailable:
             del self._sessions[node]
             raise
         results: dict[TopicPartition, Acquired | KafkaError | None] = dict.fromkeys(tps.values())

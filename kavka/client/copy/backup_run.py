@@ -126,7 +126,7 @@ class BackupRun(Copier):
     async def _check(self, pair: Pair) -> None:
         try:
             await super()._check(pair)
-        except (CopyError, KafkaError):  # damage must not be taken for a change of the source
+        except CopyError, KafkaError:  # damage must not be taken for a change of the source
             tp = pair.target.tp
             last = self._backup.partition(tp).segments[-2:] if pair.target.extent.end else []
             if not [defect for each in last for defect in self._store.check(tp, each)]:

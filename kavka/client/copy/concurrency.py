@@ -3,17 +3,13 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Final, Generic, TypeVar
-
-K = TypeVar("K")
-T = TypeVar("T")
-V = TypeVar("V")
+from typing import Final
 
 _WORKERS: Final = 100
 _BUDGET_BYTES: Final = 8 << 20
 
 
-async def for_each(items: Collection[T], work: Callable[[T], Awaitable[None]]) -> None:
+async def for_each[T](items: Collection[T], work: Callable[[T], Awaitable[None]]) -> None:
     """Call ``work`` for all items, many at a time. An error cancels the other calls."""
     remaining = iter(items)
 
@@ -29,7 +25,7 @@ async def for_each(items: Collection[T], work: Callable[[T], Awaitable[None]]) -
         raise errors.exceptions[0] from None
 
 
-def settle(future: "asyncio.Future[T]", result: T | Exception) -> None:
+def settle[T](future: "asyncio.Future[T]", result: T | Exception) -> None:
     """Complete a future with a value or an error, unless its caller has been cancelled."""
     if future.done():
         return
@@ -70,7 +66,7 @@ class ReadBudget:
             self._freed.set()
 
 
-class Batcher(Generic[K, T, V]):
+class Batcher[K, T, V]:
     """A function for many keys, which concurrent tasks call together. It runs once at a time."""
 
     def __init__(self, function: Callable[[dict[K, T]], Awaitable[Mapping[K, V]]]) -> None:

@@ -11,7 +11,7 @@ These structs, and those that they contain, are the stored format.
 """
 
 from pathlib import Path
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 import msgspec
 
@@ -20,8 +20,6 @@ from kavka.protocol.records.crc import crc32c
 from kavka.protocol.topics import topic_name_problem
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.json_input import decode_json
-
-T = TypeVar("T")
 
 FILE: Final = "manifest.json"
 VERSION: Final = 2
@@ -148,7 +146,7 @@ class _File(msgspec.Struct):
     backup: msgspec.Raw = msgspec.Raw()
 
 
-def load(path: Path, kind: type[T]) -> T:
+def load[T](path: Path, kind: type[T]) -> T:
     """Read a manifest or a snapshot. Raises CopyError and OSError."""
     try:
         file = decode_json(path.read_bytes(), _File)

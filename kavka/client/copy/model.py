@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable, Iterable, Mapping
-from typing import Final, Literal, Protocol, TypeVar
+from typing import Final, Literal, Protocol
 
 import msgspec
 
@@ -14,8 +14,6 @@ from kavka.client.copy.report import Report
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.wire_client import BrokerUnavailable
-
-T = TypeVar("T")
 
 READ_BYTES: Final = 1 << 20
 
@@ -175,7 +173,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-def or_raise(result: T | Exception) -> T:
+def or_raise[T](result: T | Exception) -> T:
     """Return a side's result for a topic or a group, or raise it if it is an error."""
     if isinstance(result, Exception):
         raise result

@@ -125,7 +125,7 @@ async def diagnose(settings: ClientSettings) -> AsyncIterator[Finding]:
             if not name.conclusive and (address.host, address.port) not in settings.servers:
                 yield name
         visit = partial(_visit, settings, sessions[0].metadata.cluster_id, ids)
-        outcomes = await asyncio.gather(*map(visit, addresses, names))
+        outcomes = await asyncio.gather(*map(visit, addresses, names, strict=False))
         visits = dict(zip(addresses, outcomes, strict=True))
         reports = _reports(sessions, visits)
         unreached = await _examine_unreached(settings, sessions, visits, set(ids) - reports.keys())
@@ -384,7 +384,7 @@ async def _speaks_tls(address: BrokerAddress) -> bool:
     try:
         async with asyncio.timeout(SECONDS):
             _, writer = await resolver.open_connection(address.host, address.port, ssl=context)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     writer.close()
     return True

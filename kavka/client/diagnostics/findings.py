@@ -102,7 +102,7 @@ async def identify(cluster: ClusterClient, candidates: list[int]) -> Identity:
     try:
         request = DescribeConfigsRequest(resources=resources)
         results = (await cluster.send(request, DescribeConfigsResponse)).results
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         return Identity()
     for each in results:
         if each.error_code == ErrorCode.NONE:
@@ -208,7 +208,7 @@ async def _collect_facts(
     ]
     try:
         settings = await describe_configs(cluster, ConfigResource.TOPIC, degraded, only=[_MIN_ISR])
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         settings = {}
     min_isr = {
         name: int(found[0].value)

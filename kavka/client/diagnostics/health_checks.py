@@ -7,7 +7,7 @@ a leader or in an ISR. If the data for a check is missing, its state is ``unknow
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
 from types import MappingProxyType
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -43,7 +43,7 @@ ENSEMBLE_ADVICE: Final = tr(
     "Restart them. ZooKeeper stops working when half of its servers are down."
 )
 
-Reports: TypeAlias = Mapping[int, DescribeHealthResponse | None]
+type Reports = Mapping[int, DescribeHealthResponse | None]
 """The health reports by broker ID, with an entry for each broker that responds.
 
 The value is None if the broker responds but provided no report.

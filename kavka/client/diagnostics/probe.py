@@ -87,7 +87,7 @@ async def _try(brokers: "RequestSender", ids: list[int], address: "Address", *, 
                     False, tr("the server at this address does not speak the Kafka protocol"), fix
                 )
             reached = await _find_broker(brokers, name, address.broker, ids)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return found(False, tr("the server at this address does not speak the Kafka protocol"), fix)
     finally:
         writer.close()
@@ -140,7 +140,7 @@ async def _find_broker(
         try:
             if await _has_client(brokers, name, node):
                 return node
-        except (BrokerUnavailable, KafkaError):
+        except BrokerUnavailable, KafkaError:
             continue  # an unavailable broker did not respond to the probe either
     return None
 

@@ -66,7 +66,7 @@ async def _ask(
     try:
         async with asyncio.timeout(_SECONDS):
             response = await cluster.send(request, ListOffsetsResponse, node)
-    except (KafkaError, BrokerUnavailable, TimeoutError):
+    except KafkaError, BrokerUnavailable, TimeoutError:
         return []  # other checks report a broker that does not respond
     return [
         suspected[TopicPartition(topic.name, each.partition_index)]

@@ -73,7 +73,7 @@ async def check_internal_topics(
         return []
     try:
         configured = await configured_values(cluster, min(reports), FACTOR_SETTINGS)
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         configured = {}
     wanted = {name: min(configured.get(name, 1), brokers) for name in factors}
     short = sorted(name for name in factors if factors[name] < max(wanted[name], 2))
@@ -108,7 +108,7 @@ async def check_machine_loss(
         described = await describe_configs(
             cluster, ConfigResource.TOPIC, list(survivors), only=["min.insync.replicas"]
         )
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         described = {}
     required = {
         name: int(setting.value or 1)

@@ -41,6 +41,6 @@ async def _request_probes(witness: ClusterClient, brokers: Collection[int]) -> l
     try:
         async with witness:
             response = await witness.send(request, DescribeHealthResponse, timeout=_SECONDS)
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         return None
     return response.responding_brokers if response.has_probed else None

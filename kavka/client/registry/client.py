@@ -1,7 +1,7 @@
 """The operations of the schema registry's REST API."""
 
 import asyncio
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import quote, urlencode
 from uuid import UUID
 
@@ -10,8 +10,6 @@ import msgspec
 from kavka.client.registry.errors import NotFound, Rejected, Unavailable, failure_of
 from kavka.client.registry.transport import Transport
 from kavka.runtime.texts import tr
-
-T = TypeVar("T")
 
 LATEST: Final = "latest"
 _READ_SECONDS: Final = 15.0
@@ -247,7 +245,7 @@ class RegistryClient:
             if body:
                 raise
 
-    async def _request(
+    async def _request[T](
         self, kind: type[T], method: str, *path: object, body: object = None, **query: str | bool
     ) -> T:
         given = {name: "true" if each is True else each for name, each in query.items() if each}
@@ -266,7 +264,7 @@ class RegistryClient:
             if status == 200:
                 return msgspec.json.decode(response, type=kind)
             message = msgspec.json.decode(response, type=_Error).message
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeError, RecursionError:
             raise Unavailable(
                 tr(
                     "Unexpected response with HTTP status %(status)s. Check the schema registry's "

@@ -47,7 +47,7 @@ def guess_type(text: str) -> str:
         return "PROTOBUF"
     try:
         value = msgspec.json.Decoder(float_hook=str).decode(text)  # a float could overflow
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return "AVRO"  # the registry reports the syntax error, which is the same for both types
     if not isinstance(value, dict) or "name" in value:
         return "AVRO"

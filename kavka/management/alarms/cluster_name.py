@@ -19,7 +19,7 @@ async def instance_name() -> str:
         return ""
     try:
         return (await asyncio.to_thread(folder.read)).name
-    except (InstanceError, OSError):
+    except InstanceError, OSError:
         return folder.path.name
 
 

@@ -173,7 +173,7 @@ class Notifier:
                 end = time.monotonic() + error.retry_after
                 self._pauses[unsent.channel] = _Pause(channel.target, end, str(error))
             return error
-        except (KafkaError, BrokerUnavailable):
+        except KafkaError, BrokerUnavailable:
             raise  # the broker has failed, not the channel
         except Exception as error:  # a channel that fails in this way must stop the heartbeat too
             log.exception("Alarm notification failed channel=%r", channel.name)

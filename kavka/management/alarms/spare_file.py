@@ -33,7 +33,7 @@ class SpareFile:
         try:
             with open(self._path, "rb") as file:
                 return zlib.decompress(file.read())
-        except (OSError, zlib.error):
+        except OSError, zlib.error:
             return b""
 
     def replace(self, content: bytes) -> None:

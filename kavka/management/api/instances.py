@@ -9,7 +9,7 @@ import asyncio
 import os
 import platform
 from collections.abc import Callable
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -35,8 +35,6 @@ from kavka.management.instances.views import available_bytes
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.texts import tr
-
-T = TypeVar("T")
 
 NO_INSTANCE: Final = "NO_INSTANCE"
 """Error code for an unknown instance, or for a broker that is not part of an instance."""
@@ -190,7 +188,7 @@ def _is_own(instance: Instance) -> bool:
     return own is not None and own.path.name == instance.id
 
 
-async def _in_thread(function: Callable[..., T], *arguments: Any, **options: Any) -> T:
+async def _in_thread[T](function: Callable[..., T], *arguments: Any, **options: Any) -> T:
     """Run a blocking instance operation in a thread, converting InstanceError to Problem."""
     try:
         return await asyncio.to_thread(function, *arguments, **options)

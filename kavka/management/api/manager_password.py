@@ -68,6 +68,6 @@ async def _receives_changes(call: Call, broker: int) -> bool:
         report = await call.app.brokers.send(
             DescribeHealthRequest(), DescribeHealthResponse, broker
         )
-    except (BrokerUnavailable, KafkaError):
+    except BrokerUnavailable, KafkaError:
         return False
     return report.zookeeper not in (ZooKeeperState.SLOW, ZooKeeperState.DISCONNECTED)

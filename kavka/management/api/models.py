@@ -1,15 +1,13 @@
 """Models that several API resources share: pagination and batch results."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Annotated, Any, Final, Generic, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 
 from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import tr
-
-T = TypeVar("T")
 
 LIMIT_MAX: Final = 1_000
 
@@ -29,7 +27,7 @@ class ListQuery(msgspec.Struct, forbid_unknown_fields=True, kw_only=True):
     filter: str = ""
 
 
-class Page(msgspec.Struct, Generic[T], omit_defaults=True):
+class Page[T](msgspec.Struct, omit_defaults=True):
     """Page of a list. ``total`` counts all items that match the filter.
 
     ``partial`` is present and true if an unavailable broker may have more items.
@@ -42,7 +40,7 @@ class Page(msgspec.Struct, Generic[T], omit_defaults=True):
     partial: bool = False
 
 
-def page_of(rows: Iterable[T], query: ListQuery, name: Callable[[T], str]) -> Page[T]:
+def page_of[T](rows: Iterable[T], query: ListQuery, name: Callable[[T], str]) -> Page[T]:
     """Filter, sort and paginate ``rows``. Raises Problem for an unknown sort field."""
     needle = query.filter.lower()
     matches = [row for row in rows if needle in name(row).lower()]
@@ -52,7 +50,7 @@ def page_of(rows: Iterable[T], query: ListQuery, name: Callable[[T], str]) -> Pa
     return Page(matches[start : start + query.limit], len(matches), query.page, query.limit)
 
 
-def _sorted(rows: Sequence[T], sort: str) -> list[T]:
+def _sorted[T](rows: Sequence[T], sort: str) -> list[T]:
     field = sort.removeprefix("-")
 
     def value(row: Any) -> tuple[bool, Any]:

@@ -21,7 +21,7 @@ The module and function names of an API handler form its OpenAPI operation ID, w
 import asyncio
 from collections.abc import Callable, Mapping
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from urllib.parse import parse_qs
 
 import msgspec
@@ -216,8 +216,6 @@ class Route(NamedTuple):
     signature: Signature
 
 
-H = TypeVar("H", bound=Handler)
-
 _ROUTES: Final[dict[str, list[Route]]] = {}  # by the name of the handler's module
 
 
@@ -227,7 +225,7 @@ def routes_in(module: str) -> list[Route]:
     return _ROUTES[module]
 
 
-def _route_decorator(method: str) -> "Callable[..., Callable[[H], H]]":
+def _route_decorator[H: Handler](method: str) -> "Callable[..., Callable[[H], H]]":
     """Return the decorator that registers a handler for an HTTP method, such as ``@get(path)``.
 
     The decorator returns the handler unchanged, so the code for console pages can call API handlers

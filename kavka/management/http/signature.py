@@ -21,7 +21,6 @@ from typing import (
     Final,
     NamedTuple,
     Protocol,
-    TypeVar,
     get_origin,
     get_type_hints,
 )
@@ -37,7 +36,6 @@ from kavka.runtime.texts import tr
 if TYPE_CHECKING:
     from starlette.requests import Request
 
-S = TypeVar("S", bound=msgspec.Struct)
 
 COMMON_PARAMETERS: Final = ("lang", "note")
 """Query parameters that every route accepts: the language and the flash message."""
@@ -240,7 +238,7 @@ def _decode_segment(part: str) -> str:
     return _UNESCAPED.get(part, unquote(part))
 
 
-def parse_upload(raw: Mapping[str, bytes], kind: type[S]) -> S:
+def parse_upload[S: msgspec.Struct](raw: Mapping[str, bytes], kind: type[S]) -> S:
     """Convert the parts of a multipart upload to the struct type ``kind``. Raises Problem.
 
     A struct field of type ``bytes`` receives the uploaded file unchanged. The parts for all other

@@ -3,7 +3,7 @@
 import time
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import msgspec
 from starlette.responses import Response, StreamingResponse
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.management")
 
-T = TypeVar("T")
 
 _CHECK_SECONDS: Final = 2.0
 
@@ -40,7 +39,7 @@ class GuardedStream(StreamingResponse):
         with suppress(StreamAborted):
             await super().__call__(scope, receive, send)
 
-    async def _checked(self, chunks: AsyncIterable[T]) -> AsyncIterator[T | bytes]:
+    async def _checked[T](self, chunks: AsyncIterable[T]) -> AsyncIterator[T | bytes]:
         checked_at = time.monotonic()
         try:
             async for chunk in chunks:

@@ -147,7 +147,7 @@ async def usage(folder: Path, instance: Instance) -> Usage | None:
             public = await external_addresses(cluster, alive)
             chosen = await _common_settings(cluster, alive)
             warning = await time_base_warning(cluster, alive)
-    except (KafkaError, BrokerUnavailable):
+    except KafkaError, BrokerUnavailable:
         return None
     return Usage(
         sum(len(topic.partitions) for topic in topics if not topic.internal),
@@ -173,6 +173,6 @@ async def unregistered_brokers(folder: Path, instance: Instance) -> set[str]:
     try:
         async with connect_to_instance(folder, instance, _STATUS_TIMEOUT) as cluster:
             alive = await cluster.with_retries(cluster.brokers)
-    except (KafkaError, BrokerUnavailable, OSError):
+    except KafkaError, BrokerUnavailable, OSError:
         alive = {}
     return {name for broker, name in names.items() if broker not in alive}

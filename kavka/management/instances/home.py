@@ -51,7 +51,7 @@ def os_user_name() -> str:
     """Return the name of the OS user, or the uid if it has no name, as in some containers."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return str(os.getuid())
 
 
@@ -155,7 +155,7 @@ class Folder:
         """Read ``instance.json``. Return None if the instance does not exist."""
         try:
             return decode_instance((self.path / _FILE).read_bytes())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except msgspec.MsgspecError as error:
             raise InstanceError(

@@ -4,13 +4,13 @@ import errno
 import itertools
 import socket
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.config.profiles import CROSS_VPC, PUBLIC_SASL_SSL
 from kavka.management.instances.instance import ANY_HOST, LOOPBACK, Instance, Node
 from kavka.runtime import platform
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 
 CLIENTS: Final = 9092
 CONSOLE: Final = 9999

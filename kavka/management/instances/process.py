@@ -99,7 +99,7 @@ def find(path: Path) -> SupervisedProcess | None:
             # Open it first: the lock then proves that the pid was not reused.
             process = SupervisedProcess(int(pid))
             return None if lock_file(file.fileno()) else process
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
 
 

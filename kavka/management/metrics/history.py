@@ -310,7 +310,7 @@ class History:
         values = array("d", b"".join(rows.get(at, _GAPS) for at in range(first, until, width)))
         del values[: (since - first) // step]
         times = range(since, until, step)
-        merged = map(self._pending.of(series, step, since).get, times, values)
+        merged = map(self._pending.of(series, step, since).get, times, values, strict=False)
         return [
             (at, None if math.isnan(value) else value)
             for at, value in zip(times, merged, strict=True)

@@ -60,7 +60,7 @@ class LiveMetrics:
         while time.monotonic() < self._watched_until:
             try:
                 sample = await self._sampler.poll()
-            except (BrokerUnavailable, KafkaError):
+            except BrokerUnavailable, KafkaError:
                 self._history.add(time.time(), {})
             else:
                 reading, (shortest, longest) = sample.reading, _RATE_SECONDS

@@ -11,7 +11,7 @@ sums.
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Final, TypeAlias
+from typing import Final
 
 from kavka.client.admin.groups import counted_lag
 from kavka.client.admin.statistics import BrokerReading, Reading
@@ -23,9 +23,9 @@ from kavka.protocol.messages.k30000_describe_statistics import (
 from kavka.protocol.messages.k30005_describe_machine import DescribeMachineResponse, Disk
 from kavka.protocol.topics import INTERNAL_TOPICS
 
-Key: TypeAlias = tuple[str, ...]
+type Key = tuple[str, ...]
 """Label values of a series, such as ``("orders", "0")`` for a partition."""
-Values: TypeAlias = dict[str, dict[Key, float]]
+type Values = dict[str, dict[Key, float]]
 """Values by metric name and series key."""
 
 _TOPIC_RATES: Final = ("topic_bytes_in_rate", "topic_bytes_out_rate", "topic_messages_in_rate")

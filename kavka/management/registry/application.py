@@ -84,7 +84,7 @@ def _field_names(body: bytes) -> Iterable[str]:
     """Return the names in a JSON object, or else in a form, which is what ``curl -d`` may send."""
     try:
         return msgspec.json.decode(body.removeprefix(BOM_UTF8), type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, UnicodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeError, RecursionError:
         return QueryParams(body)
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 import msgspec
 
@@ -13,8 +13,6 @@ from kavka.management.registry.service import Registry, View
 from kavka.management.registry.state import State
 from kavka.protocol.errors import ErrorCode
 from kavka.schemas.errors import show
-
-T = TypeVar("T")
 
 Operation = Literal["DESCRIBE", "WRITE", "DELETE", "ALTER_CONFIGS"]
 
@@ -97,7 +95,7 @@ class Call:
     def qualify(self, subject: str) -> str:
         return subjects.qualify(subject, self.context)
 
-    def page(self, items: Sequence[T], maximum: int | None = None) -> Sequence[T]:
+    def page[T](self, items: Sequence[T], maximum: int | None = None) -> Sequence[T]:
         """Return the part of ``items`` that the query parameters ``offset`` and ``limit``
         select.
         """
@@ -110,7 +108,7 @@ class Call:
         except ValueError:
             raise RegistryError(Code.BAD_REQUEST, f"{name} must be an integer") from None
 
-    def body(self, kind: type[T]) -> T:
+    def body[T](self, kind: type[T]) -> T:
         try:
             return msgspec.json.decode(self._body.removeprefix(b"\xef\xbb\xbf"), type=kind)
         except msgspec.ValidationError as error:
@@ -131,7 +129,7 @@ class Call:
 
     # -- permissions ----------------------------------------------------------------------------
 
-    async def visible(self, items: Sequence[T], subject_of: Callable[[T], str]) -> list[T]:
+    async def visible[T](self, items: Sequence[T], subject_of: Callable[[T], str]) -> list[T]:
         """Return the items whose subjects the caller may read."""
         topics = [subjects.topic_of(subject_of(each)) for each in items]
         allowed = await self._caller.allowed_topics("DESCRIBE", set(topics))

@@ -8,7 +8,7 @@ request.
 import re
 from collections.abc import Container, Iterable, Sequence
 from functools import reduce
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -34,14 +34,11 @@ from kavka.schemas import LEVELS
 from kavka.schemas.errors import shorten, show
 from kavka.schemas.limits import MAX_REFERENCES
 
-T = TypeVar("T")
-Part = TypeVar("Part", Metadata, RuleSet)
-
 _FRACTION: Final = re.compile(r"[0-9][.eE][-+0-9]")
 _RECORD_OVERHEAD: Final = 100  # an upper bound for a record's framing and header
 
 
-class Plan(NamedTuple, Generic[T]):
+class Plan[T](NamedTuple):
     """The Kafka records to write atomically, and the result to return once they are written."""
 
     records: Sequence[Record]
@@ -91,7 +88,7 @@ def _pinned(state: State, subject: str, references: Sequence[Reference]) -> tupl
     return tuple(pinned)
 
 
-def _merged(empty: Part, *parts: Part | None) -> Part | None:
+def _merged[Part: (Metadata, RuleSet)](empty: Part, *parts: Part | None) -> Part | None:
     merged = reduce(lambda a, b: a if b is None else a.updated(b), parts, empty)
     return None if merged == empty else merged
 
@@ -116,7 +113,7 @@ def candidates(
     ]
 
 
-def _same(first: Part | None, second: Part | None) -> bool:
+def _same[Part: (Metadata, RuleSet)](first: Part | None, second: Part | None) -> bool:
     """Return whether two metadata objects or two rule sets are equal, ignoring empty fields.
 
     Other registry implementations may store empty fields differently.

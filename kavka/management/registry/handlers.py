@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from uuid import UUID
 
 import msgspec
@@ -26,7 +26,6 @@ from kavka.protocol.errors import ErrorCode
 from kavka.schemas import SCHEMA_TYPES
 from kavka.schemas.errors import shorten, show
 
-T = TypeVar("T")
 JsonObject = dict[str, Any]
 
 _subject_of: Final[Callable[[Version], str]] = attrgetter("subject")
@@ -409,7 +408,7 @@ async def delete_schema_context(call: Call, context: str) -> None:
     )
 
 
-async def _configure(
+async def _configure[T](
     call: Call,
     scope: str,
     detail: str | None,

@@ -3,7 +3,7 @@
 import hashlib
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Annotated, Any, Final, NamedTuple, TypeAlias
+from typing import Annotated, Any, Final, NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -16,8 +16,8 @@ IMPORT: Final = "IMPORT"
 MODES: Final = (READWRITE, READONLY, IMPORT)
 LATEST: Final = -1
 
-Number: TypeAlias = Annotated[int, msgspec.Meta(ge=LATEST, le=MAX_NUMBER)]
-Rule: TypeAlias = dict[str, str | bool | int | list[str] | dict[str, str] | None]
+type Number = Annotated[int, msgspec.Meta(ge=LATEST, le=MAX_NUMBER)]
+type Rule = dict[str, str | bool | int | list[str] | dict[str, str] | None]
 
 
 class Json(msgspec.Struct, frozen=True, omit_defaults=True, rename="camel"):

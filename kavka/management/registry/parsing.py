@@ -9,7 +9,7 @@ import hashlib
 from collections.abc import Callable, Hashable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.management.registry import subjects
 from kavka.management.registry.decisions import invalid_schema, missing_reference
@@ -28,8 +28,6 @@ from kavka.schemas import (
 )
 from kavka.schemas.errors import show
 from kavka.schemas.limits import MAX_REFERENCE_DEPTH, MAX_REFERENCES
-
-T = TypeVar("T")
 
 _THREADS: Final = 2  # for small schemas
 _SMALL_CHARACTERS: Final = 32 << 10
@@ -56,7 +54,7 @@ class _Node(NamedTuple):
     key: bytes
 
 
-class _Cache(Generic[T]):
+class _Cache[T]:
     """An LRU cache with a limit on the total weight of its values."""
 
     def __init__(self, capacity: int) -> None:
@@ -217,7 +215,7 @@ class Parser:
             self._schemas.put((node.key, strict), parsed, size + _SCHEMA_OVERHEAD)
         return parsed
 
-    async def _run(self, work: Callable[[], T], size: int) -> T:
+    async def _run[T](self, work: Callable[[], T], size: int) -> T:
         """Run ``work`` on schemas of ``size`` characters in a thread."""
         threads = self._threads if size <= _SMALL_CHARACTERS else self._large_thread
         try:

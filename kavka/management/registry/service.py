@@ -10,7 +10,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import replace
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.management.registry import decisions
 from kavka.management.registry.decisions import Plan
@@ -21,8 +21,6 @@ from kavka.management.registry.state import State
 from kavka.management.registry.store import OutcomeUnknown, Store, TemporaryFailure
 from kavka.runtime.backoff import backoff
 from kavka.schemas import SCHEMA_TYPES
-
-T = TypeVar("T")
 
 _REQUEST_SECONDS: Final = 25.0  # below the 30 s after which most clients give up
 _READ_SECONDS: Final = 5.0  # how long a read waits for a sync, after the initial load
@@ -123,7 +121,7 @@ class Registry:
 
     # -- writing --------------------------------------------------------------------------------
 
-    async def write(self, decide: Callable[[State], Plan[T]], *, take_over: bool = False) -> T:
+    async def write[T](self, decide: Callable[[State], Plan[T]], *, take_over: bool = False) -> T:
         """Call ``decide`` with the current state, write the plan's records and return its result.
 
         ``decide`` is usually a function from the module ``decisions``.
@@ -134,7 +132,7 @@ class Registry:
 
         return await self._write(decide_now, take_over)
 
-    async def _write(self, decide: Callable[[State], Awaitable[Plan[T]]], take_over: bool) -> T:
+    async def _write[T](self, decide: Callable[[State], Awaitable[Plan[T]]], take_over: bool) -> T:
         """Get a plan from ``decide`` and write its records.
 
         If another broker writes first, update the state and call ``decide`` again.

@@ -5,7 +5,7 @@ compacted.
 """
 
 from collections.abc import Callable, Iterable
-from typing import Final, Generic, TypeVar
+from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -16,13 +16,12 @@ from kavka.management.registry.model import LATEST, READWRITE, Config, Content, 
 from kavka.management.registry.records import Key, Record
 from kavka.schemas.errors import show
 
-K = TypeVar("K")
 _VersionKey = tuple[str, int]
 
 _DEFAULT_CONFIG: Final = Config(compatibility_level="BACKWARD")
 
 
-class _Index(Generic[K]):
+class _Index[K]:
     """An index that maps each key to a list of (subject, version number), in insertion order."""
 
     def __init__(self) -> None:

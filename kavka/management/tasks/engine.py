@@ -280,7 +280,7 @@ class TaskEngine:
         try:
             await self._cancel_if_revoked(job)
             await job.persist()
-        except (TaskTakenOver, TaskCancelled):
+        except TaskTakenOver, TaskCancelled:
             if (working := self._working.get(job.name)) is not None:
                 working.cancel()
         except (KafkaError, BrokerUnavailable) as error:
@@ -318,7 +318,7 @@ class TaskEngine:
                 "task=%s",
                 job.name,
             )
-        except (TaskCancelled, asyncio.CancelledError):
+        except TaskCancelled, asyncio.CancelledError:
             # A cancelled task is run again to undo its work, the same path as after a crash.
             again = job.task.cancelled_by is not None and job.task.executing
         finally:
@@ -361,7 +361,7 @@ class TaskEngine:
                 log.info("Task step failed and will be retried: %s task=%s", error, job.name)
             except TaskFailure as error:
                 return {"state": "failed", "error": str(error)}
-            except (TaskTakenOver, TaskCancelled):
+            except TaskTakenOver, TaskCancelled:
                 raise
             except Exception:
                 log.exception("Background task failed with an unexpected error task=%s", job.name)

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Awaitable, Mapping
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.parse import unquote
 
 import msgspec
@@ -26,14 +26,12 @@ from kavka.runtime.texts import tr
 from kavka.runtime.tracebacks import without_frames
 from kavka.security import password_rules
 
-T = TypeVar("T")
-
 _NO_ROLE: Final = "none"
 _DEFAULT_ENTITY: Final = "<default>"
 _BYTE_RATES: Final = ("producer_byte_rate", "consumer_byte_rate")
 
 
-async def attempt(listing: Awaitable[T]) -> tuple[T | None, KafkaError | None]:
+async def attempt[T](listing: Awaitable[T]) -> tuple[T | None, KafkaError | None]:
     """Await ``listing``, and return ``(result, None)``, or ``(None, error)`` on a KafkaError."""
     try:
         return await listing, None

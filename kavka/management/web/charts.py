@@ -8,13 +8,11 @@ import math
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from itertools import groupby
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from kavka.management.metrics.history import Point
 from kavka.management.metrics.names import BYTE, BYTES_PER_SECOND, MILLISECONDS, PER_SECOND, PERCENT
 from kavka.management.web import formats
-
-_T = TypeVar("_T")
 
 _WIDTH: Final = 1000
 _HEIGHT: Final = 100
@@ -185,7 +183,7 @@ def _aligned(points: Sequence[Point], length: int) -> list[float | None]:
     return values[len(values) - length :]
 
 
-def _buckets(values: Sequence[_T], size: int) -> Iterator[Sequence[_T]]:
+def _buckets[T](values: Sequence[T], size: int) -> Iterator[Sequence[T]]:
     return (values[start : start + size] for start in range(0, len(values), size))
 
 

@@ -45,7 +45,7 @@ def time(ms: float | None) -> Markup:
         return Markup(UNKNOWN)
     try:
         at = datetime.fromtimestamp(ms / 1000, UTC)
-    except (OverflowError, ValueError, OSError):  # producers can set any timestamp
+    except OverflowError, ValueError, OSError:  # producers can set any timestamp
         return escape(f"{ms} ms")
     iso = at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     return Markup('<time datetime="{}">{}</time>').format(iso, f"{at:%Y-%m-%d %H:%M:%S} UTC")
@@ -95,7 +95,7 @@ def pretty(value: bytes | str) -> str | None:
         return None
     try:
         return msgspec.json.format(data, indent=2).decode()
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

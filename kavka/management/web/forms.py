@@ -3,7 +3,7 @@
 import re
 from collections.abc import Collection, Mapping
 from fractions import Fraction
-from typing import Final, TypeAlias, TypeVar
+from typing import Final
 
 import msgspec
 from msgspec import inspect
@@ -17,9 +17,8 @@ _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,30}")
 _GROUPED: Final = re.compile(r"\s*[+-]?[1-9][0-9]{0,2}(,[0-9]{3})+(\.[0-9]+)?\s*")
 _SHOWN_MAX: Final = 40
 
-_Request = TypeVar("_Request", bound=msgspec.Struct)
 
-Units: TypeAlias = Mapping[str, int]
+type Units = Mapping[str, int]
 """A mapping from unit symbols to their sizes, in ascending order. The first unit has size 1."""
 
 DURATIONS: Final[Units] = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -51,7 +50,9 @@ def ungrouped(text: str) -> str:
     return text.replace(",", "") if _GROUPED.fullmatch(text) else text
 
 
-def converted(inputs: Mapping[str, object], kind: type[_Request]) -> _Request:
+def converted[Request: msgspec.Struct](
+    inputs: Mapping[str, object], kind: type[Request]
+) -> Request:
     """Convert form fields to a request of the API. Raises msgspec.ValidationError."""
     values = dict(inputs)
     struct = inspect.type_info(kind)

@@ -150,7 +150,7 @@ def _throttle(text: str) -> int | None:
         return None
     try:
         rate = int(float(ungrouped(text)) * _MIB)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         rate = 0
     if rate < 1:
         raise Problem(

@@ -42,9 +42,8 @@ _MONTHS: Final = (
     "|sep(?:tember|t)?|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?"
 )
 # Text that a spreadsheet reads as a number, amount, date or time; or as a truth value or error.
-# Without the branch "(?!)", Python 3.11.2 ends a possessive group at the wrong position.
 _CONVERTED: Final = re.compile(
-    rf"(?=\D*+\d)(?:[\d\s.,:/%$€£¥()+-]|{_MONTHS}|[ap]m|(?<=[\d.])[etz]|(?!))++"
+    rf"(?=\D*+\d)(?:[\d\s.,:/%$€£¥()+-]|{_MONTHS}|[ap]m|(?<=[\d.])[etz])++"
     r"|\s*+(?:true|false|#n/a|#[\w/]++[!?])\s*+",
     re.IGNORECASE,
 )
@@ -189,5 +188,5 @@ def _iso_time(ms: int) -> str:
         return ""
     try:
         return f"{datetime.fromtimestamp(ms // 1000, UTC):%Y-%m-%dT%H:%M:%S}.{ms % 1000:03}Z"
-    except (OverflowError, ValueError, OSError):  # producers can set any timestamp
+    except OverflowError, ValueError, OSError:  # producers can set any timestamp
         return f"{ms} ms"

@@ -2,7 +2,7 @@
 
 import asyncio
 from time import time_ns
-from typing import Annotated, Final, Literal, NamedTuple, TypeVar
+from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
 from starlette.responses import RedirectResponse, Response
@@ -41,7 +41,6 @@ _ROWS_MAX: Final = 500  # rows that the live tail keeps, and that a running sear
 _DIGITS_MAX: Final = 40
 
 _Count = Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)]
-_Query = TypeVar("_Query", bound=DeserializerQuery)
 
 
 @get("/messages")
@@ -141,7 +140,7 @@ def _progress(form: SearchForm, found: Page) -> Progress:
     )
 
 
-def _for_topic(query: _Query, topic: str) -> _Query:
+def _for_topic[Query: DeserializerQuery](query: Query, topic: str) -> Query:
     """Choose an internal topic's own format for each part that has no deserializer yet."""
     name = INTERNAL_FORMATS.get(topic)
     return msgspec.structs.replace(

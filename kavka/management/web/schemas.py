@@ -6,7 +6,7 @@ on first use.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 import msgspec
 from starlette.responses import RedirectResponse, Response
@@ -27,7 +27,6 @@ from kavka.runtime.tracebacks import without_frames
 if TYPE_CHECKING:
     from kavka.client.registry.client import Registered, RegistryClient
 
-T = TypeVar("T")
 
 _CONCURRENT_REQUESTS: Final = 8
 _HIGHLIGHTED_CHARACTERS: Final = 256 * 1024
@@ -85,7 +84,7 @@ async def _render_subjects(call: Call, query: SubjectsQuery, error: str = "") ->
     )
 
 
-async def _map(function: Callable[[str], Awaitable[T]], names: Iterable[str]) -> list[T]:
+async def _map[T](function: Callable[[str], Awaitable[T]], names: Iterable[str]) -> list[T]:
     slots = asyncio.Semaphore(_CONCURRENT_REQUESTS)
 
     async def limited(name: str) -> T:
@@ -95,7 +94,7 @@ async def _map(function: Callable[[str], Awaitable[T]], names: Iterable[str]) ->
     return await asyncio.gather(*map(limited, names))
 
 
-async def _optional(request: Awaitable[T]) -> T | None:
+async def _optional[T](request: Awaitable[T]) -> T | None:
     """Await a registry request, and return its result, or None if it fails.
 
     Use this for details that a page can be shown without.

@@ -63,7 +63,7 @@ def _api_time(text: str, name: str) -> str:
     ms = parse_time(text, name)
     try:
         return "" if ms is None else f"{datetime.fromtimestamp(ms / 1000, UTC):%Y%m%d%H%M%S}"
-    except (OverflowError, ValueError, OSError):
+    except OverflowError, ValueError, OSError:
         message = tr("Invalid time %(value)s: out of range", value=repr(text))
         raise Problem(400, "INVALID_REQUEST", message, name) from None
 

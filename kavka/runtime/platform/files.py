@@ -344,7 +344,7 @@ def lock_against_brokers(fd: int) -> bool:
             # Some sandboxed kernels lack such locks. These two exclude the same brokers.
             _fcntl.flock(fd, _fcntl.LOCK_EX | _fcntl.LOCK_NB)
             _fcntl.lockf(fd, _fcntl.LOCK_EX | _fcntl.LOCK_NB)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         return False
     return True
 

@@ -17,12 +17,12 @@ import stat
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.runtime.platform.files import HAS_POSIX_FILES
 from kavka.runtime.platform.system import HAS_PROC
 
-AnyPath: TypeAlias = "str | os.PathLike[str]"
+type AnyPath = str | os.PathLike[str]
 
 _FILE_CAPABILITIES: Final = 0b1011  # CAP_CHOWN, CAP_DAC_OVERRIDE and CAP_FOWNER
 

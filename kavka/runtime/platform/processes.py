@@ -87,7 +87,7 @@ def boot_session_id() -> bytes:
     search_path = os.pathsep.join((*os.get_exec_path(), "/usr/sbin"))
     try:
         return subprocess.check_output(command, env={"PATH": search_path}, timeout=10).strip()
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return b""
 
 
@@ -213,7 +213,7 @@ class ProcessHandle:
             return process.is_running() and (
                 process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
             )
-        except (psutil.NoSuchProcess, psutil.AccessDenied):
+        except psutil.NoSuchProcess, psutil.AccessDenied:
             return False
 
 

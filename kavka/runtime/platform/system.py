@@ -7,9 +7,9 @@ from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 from types import ModuleType
-from typing import Final, TypeAlias
+from typing import Final
 
-Buffer: TypeAlias = bytes | bytearray | memoryview
+type Buffer = bytes | bytearray | memoryview
 
 
 def optional_module(name: str) -> ModuleType | None:
@@ -41,5 +41,5 @@ def libc_function(name: str) -> Callable[..., int] | None:
         import ctypes
 
         return ctypes.CDLL(None, use_errno=True)[name] if LINUX else None
-    except (ImportError, AttributeError, OSError):
+    except ImportError, AttributeError, OSError:
         return None

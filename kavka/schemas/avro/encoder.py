@@ -190,5 +190,5 @@ def _bytes(value: Any) -> bytes:
         return bytes(value)
     try:
         return base64.b64decode(value, validate=True)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise InvalidRecord(f"expected bytes or a base64 string, got {show(value)}") from None

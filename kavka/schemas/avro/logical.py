@@ -67,7 +67,7 @@ def from_stored(avro: Type, logical: str, stored: Any, native: bool) -> Any:
         value = _moment(logical, stored)
     except InvalidRecord:
         raise
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return stored
     return value if native else value.isoformat().replace("+00:00", "Z")
 
@@ -98,7 +98,7 @@ def to_stored(avro: Type, logical: str, value: Any) -> Any:
                 return str(value) if isinstance(value, UUID) else value
             return UUID(str(value)).bytes if isinstance(value, UUID | str) else value
         return _moment_number(logical, value)
-    except (ValueError, ArithmeticError):
+    except ValueError, ArithmeticError:
         if logical == "decimal":
             scale = avro.properties.get("scale", 0)
             logical = f"decimal with precision {avro.properties['precision']} and scale {scale}"

@@ -76,7 +76,7 @@ class Patterns:
         started = time.thread_time()
         try:
             return compiled(text, self._seconds_left)
-        except (TooSlow, TimeoutError, MemoryError):  # the library limits its backtracking stack
+        except TooSlow, TimeoutError, MemoryError:  # the library limits its backtracking stack
             raise LimitExceeded("its patterns take too long to match") from None
         finally:
             self._seconds_left -= time.thread_time() - started
@@ -102,7 +102,7 @@ def _compile_with_library(pattern: str) -> _Search | None:
     try:
         source = _QUOTED_OR_ESCAPE.sub(_library_spelling, pattern)
         compiled = regex.compile(source, flags, cache_pattern=False)
-    except (regex.error, ValueError, RecursionError):
+    except regex.error, ValueError, RecursionError:
         return None
     return lambda text, seconds: compiled.search(text, timeout=max(seconds, 0.001)) is not None
 

@@ -168,7 +168,7 @@ def write_options(
         try:
             assigned: set[tuple[str, ...]] = set()
             encoded = [_encode(option, extensions, pool, assigned) for option, extensions in group]
-        except (text_format.Error, KeyError, TypeError, ValueError):
+        except text_format.Error, KeyError, TypeError, ValueError:
             for option, _ in group:
                 keep_option(option)
         else:

@@ -147,7 +147,7 @@ def _read_descriptor(text: str) -> File | None:
     """
     try:
         file = File.FromString(base64.b64decode("".join(text.split()), validate=True))
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         return None
     return file if file.name or file.syntax or file.message_type or file.enum_type else None
 

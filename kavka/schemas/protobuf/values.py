@@ -28,8 +28,7 @@ from kavka.schemas.protobuf.descriptors import Field, is_map, is_repeated
 from kavka.schemas.protobuf.renaming import declared_name
 
 # Matches every finite number that float() accepts.
-# Without the branch "(?!)", Python 3.11.2 ends a possessive group at the wrong position.
-_LIKE_A_NUMBER: Final = re.compile(r"\s*[-+]?[\d.](?:[\d.eE+-]|(?<=\d)_(?=\d)|(?!))*+\s*")
+_LIKE_A_NUMBER: Final = re.compile(r"\s*[-+]?[\d.](?:[\d.eE+-]|(?<=\d)_(?=\d))*+\s*")
 _WRAPPERS: Final = frozenset(
     f"google.protobuf.{name}Value"
     for name in ("Double", "Float", "Int64", "UInt64", "Int32", "UInt32", "Bool", "String", "Bytes")
@@ -61,7 +60,7 @@ class Decoder:
         self._measure(descriptor, Reader(payload), depth)
         try:
             message: Any = message_factory.GetMessageClass(descriptor).FromString(payload)
-        except (DecodeError, UnicodeDecodeError):
+        except DecodeError, UnicodeDecodeError:
             raise InvalidRecord(f"the data is not a valid {descriptor.full_name}") from None
         if not message.IsInitialized():
             missing = shorten(", ".join(message.FindInitializationErrors()))

@@ -7,7 +7,7 @@ from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 log = get_logger("kavka.tls")
 
-_T = TypeVar("_T")
 
 UPLOAD_PREFIX: Final = "tls-"  # of the files that hold uploaded stores
 # The key and the chain in a directory, as a Kubernetes secret and certbot name them.
@@ -243,7 +242,7 @@ def verifies(
                 _load_key(each, entry)
             if _handshake_error(client, server, host or "localhost"):
                 return False
-        except (ssl.SSLError, ValueError):  # no usable CA, or a malformed host name
+        except ssl.SSLError, ValueError:  # no usable CA, or a malformed host name
             return False
     return bool(presented.keys)
 
@@ -365,7 +364,7 @@ def _read_file(name: str, path: str) -> bytes:
     return data
 
 
-def _read(prefix: str, path: str, parse: Callable[[bytes], _T]) -> _T:
+def _read[T](prefix: str, path: str, parse: Callable[[bytes], T]) -> T:
     """Read and parse a key store or trust store.
 
     Raises ConfigError naming the setting at fault, such as ``<prefix>.location``.

@@ -70,7 +70,7 @@ def _certifies(certificate: bytes, key: "PrivateKeyTypes") -> bool:
 
     try:
         return load_der_public_key(der.public_key_info(certificate)) == key.public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return False
 
 

@@ -201,7 +201,7 @@ def _encrypt_key(key: bytes, password: str, salt: bytes) -> bytes:
 def _decrypt_key(protected: bytes, password: str, alias: str) -> bytes:
     try:
         (_, algorithm, _), (tag, ciphertext, _) = der.elements(der.content(protected, der.SEQUENCE))
-    except (der.DerError, ValueError):
+    except der.DerError, ValueError:
         raise KeyStoreError(f"the key of {alias!r} is damaged") from None
     if tag != der.OCTET_STRING or not _is_sequence(protected):
         raise KeyStoreError(f"the key of {alias!r} is damaged")
@@ -222,7 +222,7 @@ def _decrypt_key(protected: bytes, password: str, alias: str) -> bytes:
 def _decrypt_jceks_key(parameters: bytes, ciphertext: bytes, password: str, alias: str) -> bytes:
     try:
         (_, salt, _), (_, rounds, _) = der.elements(der.content(parameters, der.SEQUENCE))
-    except (der.DerError, ValueError):
+    except der.DerError, ValueError:
         raise KeyStoreError(f"the key of {alias!r} is damaged") from None
     count = int.from_bytes(rounds, "big")
     if len(salt) != 8 or not 1 <= count <= _ROUNDS_MAX or not ciphertext or len(ciphertext) % 8:

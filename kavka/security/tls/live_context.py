@@ -5,7 +5,7 @@ import ssl
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config.limits import KEY_STORE_BYTES_MAX
 from kavka.config.option import ConfigError
@@ -28,7 +28,7 @@ log = get_logger("kavka.tls")
 
 _RETRY_POLLS: Final = 10  # between attempts to load files that failed and have not changed
 
-_FileVersions: TypeAlias = tuple[tuple[int, int, int], ...]
+type _FileVersions = tuple[tuple[int, int, int], ...]
 
 
 class Snapshot(NamedTuple):

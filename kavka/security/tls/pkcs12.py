@@ -168,7 +168,7 @@ def _decrypt(bag: _KeyBag, passwords: Iterable[str | None]) -> "PrivateKeyTypes"
             return load_der_private_key(
                 bag.content, None if password is None else password.encode()
             )
-        except (ValueError, TypeError):  # TypeError: the key is encrypted and password is None
+        except ValueError, TypeError:  # TypeError: the key is encrypted and password is None
             continue
         except Exception as error:  # UnsupportedAlgorithm, or an internal error of OpenSSL
             raise KeyStoreError(

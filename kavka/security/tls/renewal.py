@@ -8,7 +8,7 @@ import socket
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kavka.runtime.host_name import full_host_name
 from kavka.security.tls import der
@@ -27,7 +27,7 @@ _BOTH_CAS: Final = (
     "changes, the trust store must have both CAs"
 )
 
-_Use: TypeAlias = tuple[Callable[[LoadedContext], bool], str]  # a test, and what its failure means
+type _Use = tuple[Callable[[LoadedContext], bool], str]  # a test, and what its failure means
 
 
 def why_unfit(

@@ -36,7 +36,7 @@ class Seal:
             return AESGCM(_derive_key(shared, sender, self.public)).decrypt(
                 _NONCE, ciphertext, None
             )
-        except (ValueError, InvalidTag):
+        except ValueError, InvalidTag:
             raise DecryptionError from None
 
 

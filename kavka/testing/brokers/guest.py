@@ -185,6 +185,6 @@ def _new_worker(user_data: bytes | None) -> bytes | None:
     try:
         worker = json.loads(user_data or b"")
         worker["assignment"] |= {"actives": {}, "standbys": {}}
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None
     return json.dumps(worker).encode()

@@ -9,7 +9,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import (
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from kavka.config.group import GroupConfig
     from kavka.replication.partitions.partition import Partition
 
-T = TypeVar("T")
 
 TIMEOUT_MS: Final = 30_000
 _SETTLE_SECONDS: Final = 5.0
@@ -525,14 +524,14 @@ async def wait_until(condition: Callable[[], bool], deadline: float | None = Non
         await asyncio.sleep(_POLL_SECONDS)
 
 
-async def run_on(broker: "Broker", work: Coroutine[Any, Any, T]) -> T:
+async def run_on[T](broker: "Broker", work: Coroutine[Any, Any, T]) -> T:
     """Run ``work`` on a broker's own event loop."""
     if broker.loop is asyncio.get_running_loop():
         return await work
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, broker.loop))
 
 
-async def call_on(broker: "Broker", function: Callable[[], T]) -> T:
+async def call_on[T](broker: "Broker", function: Callable[[], T]) -> T:
     """Call ``function`` on a broker's own event loop."""
 
     async def call() -> T:

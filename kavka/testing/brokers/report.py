@@ -31,7 +31,7 @@ async def describe_cluster(brokers: Sequence["Broker"]) -> dict[str, list[str]]:
             for broker in brokers if GROUP_METADATA_TOPIC in known else ():
                 for group in await operations.call_on(broker, partial(_group_ids, broker)):
                     await _describe_group(brokers, group, groups)
-    except (TimeoutError, KafkaError):
+    except TimeoutError, KafkaError:
         groups.append("(incomplete: a coordinator or a partition leader is unavailable)")
     return {"topics": topics, "groups": groups}
 

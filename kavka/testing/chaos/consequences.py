@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.storage.log.log import Log
 
-K = TypeVar("K")
-V = TypeVar("V")
 
 # The kinds of consequences.
 LOST: Final = "lost"
@@ -310,7 +308,7 @@ class Consequences:
         _put(self._findings, key, Consequence(_KINDS[key[0]], f"{text} (client {client!r})"))
 
 
-def _put(table: dict[K, V], key: K, value: V) -> V:
+def _put[K, V](table: dict[K, V], key: K, value: V) -> V:
     """Do what ``setdefault`` does, but add nothing to a full table."""
     return table.setdefault(key, value) if len(table) < _ENTRIES_MAX else table.get(key, value)
 

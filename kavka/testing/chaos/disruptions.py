@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import real_monotonic
@@ -16,7 +16,7 @@ _OFFSET_APIS: Final = {"OffsetFetch", "OffsetCommit", "TxnOffsetCommit"}
 _COORDINATOR_APIS: Final = {"FindCoordinator", *_OFFSET_APIS, *_TRANSACTION_APIS}
 
 
-Effect: TypeAlias = tuple[Event, Plan, float]
+type Effect = tuple[Event, Plan, float]
 """An event, what it does to a request, and until when it will do so again."""
 
 

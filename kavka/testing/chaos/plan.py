@@ -4,9 +4,9 @@ from collections.abc import Collection, Mapping
 from enum import Enum
 from fnmatch import fnmatchcase
 from random import Random
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
-Names: TypeAlias = str | Collection[str]
+type Names = str | Collection[str]
 """Several names, or one string in which commas separate them."""
 
 ALL: Final = "all"

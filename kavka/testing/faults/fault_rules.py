@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from random import Random
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode
 from kavka.testing.messages.error_responses import has_error_field
@@ -35,7 +35,7 @@ ACTIONS: Final = (ERROR, DELAY, DISCONNECT, LOSE_RESPONSE, SILENCE, HOLD)
 
 RULES_MAX: Final = 1_000
 
-Release: TypeAlias = Callable[[], object]
+type Release = Callable[[], object]
 """A function that lets a request continue after a fault has held it back.
 
 The function can be called from any thread.

@@ -6,7 +6,7 @@ Kafka's messages are trees: groups contain topics, and topics contain partitions
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.protocol import codec, headers, keys
 from kavka.protocol.schema import Struct
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from kavka.broker.network.writer import EncodedResponse
     from kavka.broker.share.fetch.sessions import ShareSession
 
-TopicNames: TypeAlias = Callable[[bytes], str | None]
+type TopicNames = Callable[[bytes], str | None]
 """A function that returns a topic's name, given its id."""
 
 INTER_BROKER_LISTENER: Final = "BROKERS"

@@ -10,7 +10,7 @@ from kavka.testing.plugin.hooks import brokers_of
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any]:
     """Mark the reports of the tests that hold a broker."""
     report = (yield).get_result()
     if brokers_of(item) or "kavka_broker" in getattr(item, "fixturenames", ()):

@@ -355,7 +355,7 @@ def pytest_runtest_call(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+def pytest_runtest_makereport(item: pytest.Item, call: Any) -> Generator[None, Any]:
     """Add the brokers' state to a failed test's report, and count the events of chaos."""
     report = (yield).get_result()
     if report.when == "teardown":

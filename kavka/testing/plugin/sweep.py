@@ -103,7 +103,7 @@ class _Sweep:
     @pytest.hookimpl(specname="pytest_runtest_protocol", hookwrapper=True, tryfirst=True)
     def pytest_sweep_after_last_test(
         self, item: pytest.Item, nextitem: pytest.Item | None
-    ) -> Generator[None, Any, None]:
+    ) -> Generator[None, Any]:
         """Sweep the waiting tests after the last test, or after one that stops the session."""
         was_interrupted = (yield).excinfo is not None
         session = item.session
@@ -119,7 +119,7 @@ class _Sweep:
             session.shouldstop = "KeyboardInterrupt"
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self, item: pytest.Item) -> Generator[None, Any]:
         """Note if any phase or subtest of the usual run does not pass."""
         report = (yield).get_result()
         if report.failed:
@@ -128,7 +128,7 @@ class _Sweep:
             item.stash.setdefault(_OBSTACLE, _SKIPPED)
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any, None]:
+    def pytest_fixture_setup(self, fixturedef: Any) -> Generator[None, Any]:
         """Note if a fixture starts a broker."""
         before = set(self._brokers.running())
         yield

@@ -44,7 +44,7 @@ class RunChaos:
         self._brokers.on_ending = partial(self._on_ending, item)
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, Any, None]:
+    def pytest_fixture_setup(self, request: pytest.FixtureRequest) -> Generator[None, Any]:
         """Treat a function fixture as a part of the test, as if it were built on ``kavka``."""
         if request.scope == "function":
             # A returned broker has the same occasions as under a marker, which can pin a finding.

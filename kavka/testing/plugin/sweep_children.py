@@ -7,11 +7,11 @@ import subprocess
 from collections.abc import Callable
 from functools import wraps
 from multiprocessing.process import BaseProcess
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from kavka.testing.sweep.supervisor import SHELL_SIGNAL_BASE
 
-_Child: TypeAlias = "subprocess.Popen[Any] | BaseProcess"
+type _Child = subprocess.Popen[Any] | BaseProcess
 
 _STOP_SIGNALS: Final = ("SIGHUP", "SIGINT", "SIGKILL", "SIGPIPE", "SIGTERM")
 _WORDS_SHOWN: Final = 3

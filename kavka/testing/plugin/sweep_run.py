@@ -102,7 +102,7 @@ class _Run:
         return True
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, Any, None]:
+    def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, Any]:
         """Run the test under the time limit."""
         watchdog = threading.Timer(self._job.seconds, self._give_up, [item])
         watchdog.daemon = True
@@ -126,7 +126,7 @@ class _Run:
         self._is_surplus[place] = is_surplus
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_runtest_makereport(self, item: pytest.Item, call: Any) -> Generator[None, Any, None]:
+    def pytest_runtest_makereport(self, item: pytest.Item, call: Any) -> Generator[None, Any]:
         """Keep the failures, and what the brokers have seen before the teardown resets them."""
         # The test's deadline is unknown, but no wait was longer than the test.
         elapsed = self._chaos.test_seconds()
@@ -144,7 +144,7 @@ class _Run:
             self._report += [f"--- {title} ---\n{text}" for title, text in report.sections]
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_unconfigure(self) -> Generator[None, Any, None]:
+    def pytest_unconfigure(self) -> Generator[None, Any]:
         """Exit even if the test has left a thread running."""
         yield
         self._file.close()

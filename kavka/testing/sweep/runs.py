@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from kavka.testing.chaos.plan import ALL, Event, Selection, parse_event
 from kavka.testing.chaos.reach import LEFT_GROUP
@@ -20,10 +20,10 @@ from kavka.testing.sweep.findings import (
 from kavka.testing.sweep.progress import Progress
 from kavka.testing.sweep.short_waits import patience
 
-Attempter: TypeAlias = Callable[[Run], Attempt]
+type Attempter = Callable[[Run], Attempt]
 """A function that runs the test or the command once."""
 
-Trial: TypeAlias = dict[Run, Attempt]
+type Trial = dict[Run, Attempt]
 """The first attempts at one event and occasion, in their order. The last one counts."""
 
 TIMEOUT_MAX: Final = 86_400

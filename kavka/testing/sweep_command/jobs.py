@@ -2,14 +2,11 @@
 
 from collections.abc import Callable, Generator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def side_by_side(
+def side_by_side[T](
     jobs: int, names: Sequence[str], work: Callable[[str], T], abort: Callable[[], None]
-) -> Generator[tuple[str, T], None, None]:
+) -> Generator[tuple[str, T]]:
     """Do the work for each name in ``jobs`` threads, and yield the results as they come.
 
     If that is cut short, as by Ctrl-C, ``abort`` must end the work that has begun.

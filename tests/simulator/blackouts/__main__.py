@@ -21,7 +21,7 @@ def main() -> int:
     logging.basicConfig(level=logging.INFO if options.logs else logging.CRITICAL)
 
     def matches(*parts: object) -> bool:
-        return all(map(fnmatch, map(str, parts), options.pattern.split("/")))
+        return all(map(fnmatch, map(str, parts), options.pattern.split("/"), strict=False))
 
     has_failed = False
     for name, shape in product(APPLICATIONS, SHAPES):

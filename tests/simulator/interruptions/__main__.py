@@ -24,7 +24,9 @@ from tests.simulator.steps import pass_time
 
 def matches(patterns, *case):
     """Return whether a pattern matches a case, or may match a case that begins like this."""
-    return any(all(map(fnmatchcase, case, pattern.split("/"))) for pattern in patterns)
+    return any(
+        all(map(fnmatchcase, case, pattern.split("/"), strict=False)) for pattern in patterns
+    )
 
 
 def run_cases(setup, procedure, options):

@@ -6,7 +6,6 @@ import logging
 import os
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -33,8 +32,6 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.fs import Buffer, File, FileSystem
 from tests.support.wire import WireClient
-
-T = TypeVar("T")
 
 
 class Disks(FileSystem):
@@ -69,7 +66,7 @@ class Harness:
         self.server = server
         self._client: WireClient | None = None
 
-    async def call(self, work: Callable[[WireClient], T]) -> T:
+    async def call[T](self, work: Callable[[WireClient], T]) -> T:
         """Run ``work`` in a thread, so that the event loop keeps running."""
 
         def run() -> T:

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Collection, Coroutine
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from kavka.broker.transactions import records
 from kavka.broker.transactions.coordinator import TransactionCoordinator
@@ -24,8 +24,6 @@ ME = 1
 P0 = TopicPartition("t", 0)
 P1 = TopicPartition("t", 1)
 ELSEWHERE = TopicPartition("elsewhere", 0)
-
-T = TypeVar("T")
 
 
 class Written(NamedTuple):
@@ -201,5 +199,5 @@ class Harness:
         ]
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run[T](work: Coroutine[Any, Any, T]) -> T:
     return asyncio.run(work)

@@ -43,8 +43,7 @@ def run_console(
     files.mkdir(exist_ok=True)
 
     def unless_killed(loop: asyncio.AbstractEventLoop, context: dict) -> None:
-        # Otherwise the garbage collector logs the exception during a later test, which can break an
-        # import on Python 3.11.
+        # Otherwise the garbage collector logs the exception during a later test.
         if not isinstance(context.get("exception"), SystemExit):
             loop.default_exception_handler(context)
 

@@ -5,7 +5,7 @@ import struct
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 from kavka.broker.broker_overrides import BrokerOverrides
 from kavka.broker.config_admin import ConfigAdmin
@@ -18,14 +18,10 @@ from kavka.protocol.schema import Message
 from tests.unit.broker.stub_broker import stub_broker
 from tests.unit.replication.harness import NODE, Harness
 
-M = TypeVar("M", bound=Message)
-R = TypeVar("R")
-
-
 PROTOCOLS = {"SASL": "SASL_PLAINTEXT"}
 
 
-def result_of(work: SlicedWork[R]) -> R:
+def result_of[R](work: SlicedWork[R]) -> R:
     """Run time-sliced work to completion and return its result."""
     finished = run_slice(work, lambda: 0.0)
     assert finished is not None
@@ -99,7 +95,7 @@ class Admin:
         await self.broker.authentication.close_tokens()
         await self.harness.stop()
 
-    async def call(
+    async def call[M: Message](
         self,
         version: int,
         request: Message,

@@ -37,7 +37,7 @@ class Peer:
                 if response is None or response == SERVED:
                     break
                 writer.write(response)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()
