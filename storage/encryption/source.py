@@ -109,8 +109,9 @@ def _secret(text: bytes) -> bytes | None:
     if len(text) == 2 * KEY_BYTES:
         with suppress(ValueError):  # Base64 with a comment can have this length too
             return bytes.fromhex(text.decode())
+    encoded, _, _ = text.lstrip(b"=").partition(b"=")  # the decoder would go on after the padding
     try:
-        secret = binascii.a2b_base64(text.translate(_URL_SAFE) + b"=" * (-len(text) % 4))
+        secret = binascii.a2b_base64(encoded.translate(_URL_SAFE), padded=False)
     except ValueError:
         return None
     return secret if len(secret) == KEY_BYTES else None

@@ -36,6 +36,11 @@ def test_other_text_may_follow_a_key(rest):
     assert ids(OLD + rest) == ids(OLD)
 
 
+@pytest.mark.parametrize("line", [f"={OLD}", f'"{OLD}"', OLD.rstrip("="), f"{OLD}=="])
+def test_stray_padding_and_quotes_are_ignored(line):
+    assert ids(line, warn=lambda message: None) == ids(OLD)  # as at a start
+
+
 def test_a_rotation_is_rejected_while_the_data_still_opens(tmp_path):
     keys, data = tmp_path / "keys", tmp_path / "data"
     keys.write_text(OLD)
