@@ -30,7 +30,8 @@ _BOM: Final = "\ufeff"
 _FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 _SECRET_BYTES_MAX: Final = 1024 * 1024
 _SEPARATORS: Final = ",;\t|"
-_SEPARATOR_HINT: Final = re.compile(r"sep=(.)\r?\n", re.IGNORECASE)  # Excel's optional first line
+# Excel's optional first line
+_SEPARATOR_HINT: Final = re.compile(r'sep=([^"\r\n])\r?\n', re.IGNORECASE)
 _QUOTED: Final = re.compile(r'"[^"]*"')
 _SAMPLE_LINES: Final = 50
 _ENTRY_SHOWN: Final = 100  # characters

@@ -8,6 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from kavka.replication.store.base import SessionEvent
+from kavka.runtime import paths
 
 
 class StallMarker:
@@ -28,5 +29,5 @@ class StallMarker:
 
     def _create(self) -> None:
         with suppress(OSError):  # the wait also has a timeout
-            if not Path(self._ready_file).exists():
+            if not paths.exists(Path(self._ready_file)):
                 Path(f"{self._ready_file}.stalled").touch()

@@ -4,6 +4,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from kavka.runtime import paths
+
 _GROUPS: Final = Path("/sys/fs/cgroup")
 
 
@@ -11,7 +13,7 @@ def cpu_limits(root: Path = Path("/")) -> Iterable[float]:
     """Yield the cores that each cgroup with a CPU limit allows."""
     for group in _own_groups(root, "cpu"):
         try:
-            if (group / "cpu.max").exists():
+            if paths.exists(group / "cpu.max"):
                 quota, period = (group / "cpu.max").read_text().split()
             else:
                 quota = (group / "cpu.cfs_quota_us").read_text()

@@ -28,6 +28,10 @@ _DOUBTFUL_ZONE: Final = r"""(?x)
     \D? -
 """
 
+# Forms that released versions accepted, and Python no longer does: 08:15:00:123 and 08:15:00.Z
+_COLON_BEFORE_FRACTION: Final = r"(?<=\d\d:\d\d:\d\d):(?=\d)"
+_EMPTY_FRACTION: Final = r"(?<=\d\d:\d\d:\d\d)[.,](?=[-+Z])"
+
 _PLAIN_TIME: Final = r"""(?x)
     \d{4}-\d\d-\d\d
     (?: [T ] \d\d
@@ -86,7 +90,8 @@ def parse_iso_time(text: str) -> int:
         text = text.removesuffix("UTC").removesuffix(" ")
     if re.match(_DOUBTFUL_ZONE, text):
         raise AmbiguousZone("minutes or a zone may follow the hour. Write it like 2026-01-31T08:15")
-    parsed = datetime.fromisoformat(text)
+    standard = re.sub(_EMPTY_FRACTION, "", re.sub(_COLON_BEFORE_FRACTION, ".", text))
+    parsed = datetime.fromisoformat(standard)
     if says_utc and parsed.utcoffset():
         raise ValueError(f"{text!r} is not in UTC")
     if parsed.tzinfo is None:

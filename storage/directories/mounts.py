@@ -9,6 +9,8 @@ superblock, whose inode number is the same in all namespaces and changes on a re
 import os
 from pathlib import Path
 
+from kavka.runtime import paths
+
 
 def mount_id(path: str) -> str:
     """Return the identity of the file system that holds ``path``, or "" if it has none."""
@@ -20,7 +22,7 @@ def mount_id(path: str) -> str:
             name = Path("/sys/dev/block", device).resolve().name
             # The first is for ext4, XFS and F2FS, the second for network and FUSE file systems.
             entries = [Path("/sys/fs", kind, name), Path("/sys/class/bdi", device)]
-        return next((str(entry.lstat().st_ino) for entry in entries if entry.exists()), "")
+        return next((str(entry.lstat().st_ino) for entry in entries if paths.exists(entry)), "")
     except OSError:
         return ""
 

@@ -111,7 +111,7 @@ def _secret(text: bytes) -> bytes | None:
             return bytes.fromhex(text.decode())
     encoded, _, _ = text.lstrip(b"=").partition(b"=")  # the decoder would go on after the padding
     try:
-        secret = binascii.a2b_base64(encoded.translate(_URL_SAFE), padded=False)
+        secret = binascii.a2b_base64(encoded.translate(_URL_SAFE) + b"=")
     except ValueError:
         return None
     return secret if len(secret) == KEY_BYTES else None

@@ -205,6 +205,11 @@ def test_values_have_a_python_and_a_json_form(kind, logical, native, as_json):
     assert schema.encode({"a": native}) == schema.encode({"a": as_json}) == payload
 
 
+def test_the_end_of_a_day_is_not_encoded_as_its_start():
+    with pytest.raises(InvalidRecord):
+        avro(record(a={"type": "int", "logicalType": "time-millis"})).encode({"a": "24:00:00"})
+
+
 def test_json_names_a_union_branch_only_if_it_would_be_unclear():
     schema = avro(["null", "string", record("Paid", n="int"), record("Refunded", n="int")])
     assert schema.decode(b"\x02\x02a") == "a"

@@ -17,6 +17,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
+from kavka.runtime import paths
 from kavka.runtime.addresses import format_address
 
 if TYPE_CHECKING:
@@ -153,7 +154,7 @@ def generate(
     if keep_ca:
         files = [keeping_authorities(location, each) for each in files]
     files += _settings(location, password, client_password)
-    is_renewal = keep_ca and (location / "clients").is_dir() and not _describes_clients()
+    is_renewal = keep_ca and paths.is_dir(location / "clients") and not _describes_clients()
     if is_renewal:
         clients = _with_new_host(location, earlier_names[0], names[0]) if earlier_names else []
         remedy = f"To use {names[0]}, edit it"
@@ -205,7 +206,7 @@ def show(source: str, password_file: str | None, as_json: bool) -> int:
     from kavka.client.admin.certificates import describe
 
     path = Path(source)
-    if path.exists():
+    if paths.exists(path):
         certificates = _read_certificates(
             path, None if password_file is None else Path(password_file)
         )
@@ -266,7 +267,7 @@ def _passwords(path: "Path | None", previous: "Path | None") -> tuple[str, str]:
     passwords = [random_password() for _ in (_SERVER_SETTINGS, _CLIENT_SETTINGS)]
     for number, name in enumerate((_SERVER_SETTINGS, _CLIENT_SETTINGS) if previous else ()):
         assert previous is not None
-        if (previous / name).exists():
+        if paths.exists(previous / name):
             settings = load.load(str(previous / name), {}, ()).static
             passwords[number] = settings.get("ssl.keystore.password") or passwords[number]
     return passwords[0] if path is None else _password(path), passwords[1]
@@ -298,7 +299,7 @@ def _earlier_names(directory: "Path") -> list[str]:
     from kavka.client.admin.certificates import describe
 
     path = directory / "server.cert-signed"
-    certificates = _read_certificates(path, None) if path.exists() else []
+    certificates = _read_certificates(path, None) if paths.exists(path) else []
     return [name for each in certificates[:1] for name in describe(each).names]
 
 

@@ -23,7 +23,7 @@ from kavka.cli.options import JSON
 from kavka.cli.output import or_dash, print_json, print_table, sanitize, shell_words
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.management.instances import zookeeper
-from kavka.runtime import children, platform
+from kavka.runtime import children, paths, platform
 from kavka.runtime.atomic_file import make_directory, write_file
 
 READY_SECONDS: Final = 60.0
@@ -56,7 +56,7 @@ class LocalCluster:
 
     def start_zookeeper(self, first_port: int, servers: int) -> str:
         """Start one ZooKeeper server or an ensemble, and return ``zookeeper.connect``."""
-        if (self._directory / ("zookeeper-1" if servers == 1 else "zookeeper")).exists():
+        if paths.exists(self._directory / ("zookeeper-1" if servers == 1 else "zookeeper")):
             raise click.ClickException(
                 f"The cluster in {self._directory} has a different number of ZooKeeper servers. "
                 "Change --zookeeper-servers, or use another --dir"
@@ -377,7 +377,7 @@ def write_properties(
 ) -> Path:
     """Write a broker's properties file unless it exists, and return its path."""
     path = directory / f"broker-{number}.properties"
-    if path.exists():
+    if paths.exists(path):
         return path
     from kavka.management.instances import files, ports
 

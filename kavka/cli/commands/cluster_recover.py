@@ -11,6 +11,7 @@ from kavka.cli.cluster_context import require_local_choice
 from kavka.cli.output import shell_words
 from kavka.config import load
 from kavka.config.broker import BrokerConfig
+from kavka.runtime import paths
 
 
 def _broker_ids(context: click.Context, parameter: click.Parameter, text: str | None) -> set[int]:
@@ -84,10 +85,10 @@ def _require_further_brokers(config: BrokerConfig, brokers: set[int]) -> None:
     from kavka.storage.fs import FileSystem
 
     if missing := sorted({*further_with_logs(FileSystem(), config.log_dirs).values()} - brokers):
-        paths = (
+        directories = (
             os.path.join(each, SIBLINGS_DIRECTORY, str(missing[0])) for each in config.log_dirs
         )
-        log_dirs = shell_words(f"log.dirs={','.join(paths)}")
+        log_dirs = shell_words(f"log.dirs={','.join(directories)}")
         raise click.ClickException(
             f"This machine also has logs of broker {', '.join(map(str, missing))}. List all "
             "brokers of all machines in --brokers, and run this command for each, as with "
@@ -138,10 +139,10 @@ def _broker_config(
     return config
 
 
-def require_own_directories(paths: Collection[str]) -> None:
+def require_own_directories(directories: Collection[str]) -> None:
     """Reject a missing log directory, and root, whose new files the broker could not write."""
-    for path in paths:
-        if not Path(path).is_dir():
+    for path in directories:
+        if not paths.is_dir(Path(path)):
             raise click.ClickException(f"The log directory {path} does not exist: check log.dirs")
         if (owner := Path(path).stat().st_uid) != 0 and os.geteuid() == 0:
             raise click.ClickException(

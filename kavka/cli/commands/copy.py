@@ -16,6 +16,7 @@ from kavka.cli.options import JSON, grouped_options, reject_options
 from kavka.cli.output import ProgressLine, json_line, print_json, print_table, sanitize, shell_words
 from kavka.cli.signals import run_until_stopped, stop_event
 from kavka.cli.time_options import TIME_FORMS, explain_time, parse_time
+from kavka.runtime import paths
 
 if TYPE_CHECKING:
     from kavka.client.copy.copier import Copier, Options
@@ -280,7 +281,7 @@ def _is_directory(text: str) -> bool:
     """Tell a path from an address. A host without its port must not become a new directory."""
     if text == _OMITTED or "://" in text or re.fullmatch(r"[^/\\]*:\d+[, ]*", text):
         return False
-    if re.search(r"[/\\]", text) or (text and Path(text).is_dir()):
+    if re.search(r"[/\\]", text) or (text and paths.is_dir(Path(text))):
         return True
     raise click.UsageError(f"Write {text}:9092 for a broker, or ./{text} for a directory")
 

@@ -21,6 +21,7 @@ from kavka.config.load import load
 from kavka.config.volumes import is_uploaded
 from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.store.base import StoreError
+from kavka.runtime import paths
 from kavka.runtime.clock import SystemClock
 from kavka.security.tls.staging import copy_upload
 from kavka.storage.directories.meta import META_PROPERTIES
@@ -43,7 +44,7 @@ async def _copy_settings(first: Path, new: Path, listeners: Mapping[str, str]) -
     first_config, new_config = load(str(first), {}, ()), load(str(new), {}, ())
     new_id = new_config.get_int("broker.id")
     # A broker that has started has taken the cluster's lists, which can differ from the first's.
-    with_users = not Path(new_config.log_dirs[0], META_PROPERTIES).exists()
+    with_users = not paths.exists(Path(new_config.log_dirs[0], META_PROPERTIES))
 
     def change(own: dict[str, str]) -> None:
         # May be left from a scaling that was undone.

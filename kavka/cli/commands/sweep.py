@@ -17,7 +17,7 @@ from kavka.cli.output import shell_words
 from kavka.cli.service_variables import CONSOLE_ENV, REGISTRY_URL_ENV
 from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.config.text_files import decode
-from kavka.runtime import children, platform
+from kavka.runtime import children, paths, platform
 
 if TYPE_CHECKING:
     from kavka.testing.chaos.plan import Selection
@@ -260,7 +260,7 @@ def _output_folder() -> Iterator[Path]:
     try:
         yield folder
     finally:
-        if any(folder.glob("*")):
+        if paths.matching(folder, "*"):
             click.echo(f"The output of the failed runs is in {folder}")
         else:
             with suppress(FileNotFoundError):  # the command may clean the temporary folder

@@ -13,7 +13,7 @@ import click
 from kavka.cli.commands import config_entities, users
 from kavka.cli.output import sanitize
 from kavka.config import images, load
-from kavka.runtime import children, platform
+from kavka.runtime import children, paths, platform
 
 if TYPE_CHECKING:
     from kavka.broker.security.user_admin import CredentialChange
@@ -34,7 +34,9 @@ _SCRAM_FORM: Final = "--add-scram must have the form SCRAM-SHA-256=[name=NAME,pa
 
 def _own_file(path: str) -> str | None:
     """Return ``path``, or None if it is a file that only Kafka's images would generate."""
-    return None if os.path.abspath(path) in _GENERATED_FILES and not Path(path).exists() else path
+    return (
+        None if os.path.abspath(path) in _GENERATED_FILES and not paths.exists(Path(path)) else path
+    )
 
 
 @click.command()

@@ -36,6 +36,7 @@ from kavka.cli.output import ProgressLine, ignore_broken_pipe, sanitize, shell_w
 from kavka.cli.service_variables import CA_FILE_ENV, CONSOLE_ENV, TOKEN_ENV, other_services
 from kavka.config.option import ConfigError
 from kavka.config.text_files import TextError, read_text
+from kavka.runtime import paths
 
 if TYPE_CHECKING:
     import ssl
@@ -552,9 +553,9 @@ def new_file(path: Path, overwrite: bool) -> Iterator[IO[bytes]]:
     try:
         # The final rename would replace a symlink or a device, such as /dev/stdout, instead of
         # writing to it.
-        if path.is_symlink() or (path.exists() and not path.is_file()):
+        if paths.is_symlink(path) or (paths.exists(path) and not paths.is_file(path)):
             raise click.UsageError(f"{path} is not a regular file: choose another --output")
-        if path.exists() and not overwrite:
+        if paths.exists(path) and not overwrite:
             raise click.ClickException(
                 f"{path} would be overwritten: choose another --output, or add --overwrite"
             )

@@ -27,6 +27,7 @@ from kavka.client.copy.report import Report
 from kavka.client.copy.store import PRIVATE_DIRECTORY, Store, is_backup, locked
 from kavka.protocol.records.batch import read_header
 from kavka.protocol.topics import TopicPartition, require_topic_name
+from kavka.runtime import paths
 from kavka.runtime.atomic_file import make_directory
 
 SEGMENT_BYTES: Final = 128 << 20
@@ -131,7 +132,7 @@ class BackupSide:
         """Continue a topic, or start a generation of it if ``existing`` is None."""
         require_topic_name(name)
         content, is_new = self.store.manifest, name not in self.generations
-        ignores_case = is_new and (self.store.directory / manifest.FILE.upper()).exists()
+        ignores_case = is_new and paths.exists(self.store.directory / manifest.FILE.upper())
         if ignores_case and name.lower() in map(str.lower, self.generations):
             raise CopyError("this file system cannot tell its name from another topic's")
         if dry_run:
@@ -214,7 +215,7 @@ def write_backup(directory: Path, cluster_id: str, *, dry_run: bool) -> Iterator
 
 def _continued(directory: Path, cluster_id: str) -> Store:
     if not is_backup(directory):
-        if any(each.name != "lost+found" for each in directory.glob("[!.]*")):
+        if any(each.name != "lost+found" for each in paths.matching(directory, "[!.]*")):
             raise CopyError(f"{directory} is neither empty nor a backup")
         return Store(directory, Manifest(cluster_id))
     store = Store(directory)

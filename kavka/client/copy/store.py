@@ -24,7 +24,7 @@ from kavka.protocol.records.batch import HEADER_SIZE, crc_ok, iter_batches, read
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.records.record import INT64_MAX
 from kavka.protocol.topics import TopicPartition
-from kavka.runtime import platform
+from kavka.runtime import paths, platform
 from kavka.runtime.atomic_file import PRIVATE, write_file
 
 PRIVATE_DIRECTORY: Final = 0o700
@@ -244,7 +244,7 @@ class Store:
             name = path.relative_to(self.directory).as_posix().lower()
             folder, slash, _ = name.partition("/")
             # Such a link may lead to a broker's partition, whose files have the same names.
-            is_elsewhere = bool(slash) and folder not in in_use and path.parent.is_symlink()
+            is_elsewhere = bool(slash) and folder not in in_use and paths.is_symlink(path.parent)
             if name not in listed and _OURS.fullmatch(name) and not is_elsewhere:
                 path.unlink(missing_ok=True)
                 with suppress(OSError):  # it has other files
@@ -262,7 +262,7 @@ def _snapshot_name(number: int) -> str:
 
 def is_backup(directory: Path) -> bool:
     """Return whether a directory has a manifest or its spare."""
-    return (directory / manifest.FILE).exists() or (directory / _SPARE).exists()
+    return paths.exists(directory / manifest.FILE) or paths.exists(directory / _SPARE)
 
 
 def _load(directory: Path) -> Manifest:

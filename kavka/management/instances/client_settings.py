@@ -21,6 +21,7 @@ from kavka.config.profiles import CROSS_VPC, INTERNAL_SASL_SSL, PORTS, PUBLIC_SA
 from kavka.management.instances import files, managed
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.security import CERTIFICATES, java_client_file
+from kavka.runtime import paths
 from kavka.runtime.addresses import format_address, is_loopback, split_address
 from kavka.runtime.atomic_file import PRIVATE, make_directory, write_file
 from kavka.security.tls.client_files import FORMS, Login, Target, Trust, java
@@ -99,7 +100,7 @@ def store_password(folder: Path, instance: Instance, password: str) -> None:
     """Put the initial user's new password into the files. Edits and other users' logins stay."""
     internal = _internal_files(folder, instance, password)
     for file in (*internal, *_public_files(folder, instance, password)):
-        if not file.path.exists():
+        if not paths.exists(file.path):
             continue
         text = file.path.read_text("utf-8", "surrogateescape")
         if Login().user in text and Login().password in text:  # after a renewal by 0.8.0

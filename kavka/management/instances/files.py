@@ -18,7 +18,7 @@ from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import SUPERVISOR, foreign_entry
 from kavka.management.instances.instance import BYTES, LOOPBACK, Instance, Node, Size
 from kavka.management.instances.process_supervisor import Program
-from kavka.runtime import children
+from kavka.runtime import children, paths
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
 
@@ -84,7 +84,7 @@ def write_broker(folder: Path, instance: Instance, node: Node, size: Size) -> No
     it.
     """
     path = folder / f"{node.name}.properties"
-    if path.exists():
+    if paths.exists(path):
         return
     settings = broker_settings(folder, instance, node, size)
     if node == instance.nodes[0]:  # the others inherit its limits, which the user may have edited
@@ -197,7 +197,7 @@ def _append_changes(
 def require_unused(folder: Path, node: Node) -> None:
     """Raise InstanceError if :func:`delete_broker` would take a user's files for a new broker's."""
     directory = folder / node.name
-    is_kept = directory.is_symlink()
+    is_kept = paths.is_symlink(directory)
     if not is_kept and (found := foreign_entry(directory)) is not None:
         raise InstanceError(
             tr(

@@ -20,7 +20,7 @@ from kavka.config.limits import INSTANCE_LOG_BYTES_MAX
 from kavka.management.instances.errors import InstanceError, InstanceNotFound
 from kavka.management.instances.instance import Instance, decode_instance, encode_instance
 from kavka.management.instances.states import State
-from kavka.runtime import platform
+from kavka.runtime import paths, platform
 from kavka.runtime.atomic_file import PRIVATE, atomic_file, is_temporary, make_directory
 from kavka.runtime.texts import tr
 
@@ -57,7 +57,7 @@ def os_user_name() -> str:
 
 def foreign_entry(directory: Path, own: Container[str] = ()) -> Path | None:
     """Return an entry of ``directory`` that is not among Kavka's ``own``, or None."""
-    if not directory.is_dir():
+    if not paths.is_dir(directory):
         return directory if os.path.lexists(directory) else None
     for each in sorted(directory.iterdir()):
         if each.name not in own and each.name != _LOST_AND_FOUND and not is_temporary(each.name):
@@ -108,7 +108,7 @@ class Home:
         path = self.path / JOURNAL
         now = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
         with self.locked():
-            if path.exists() and path.stat().st_size > INSTANCE_LOG_BYTES_MAX:
+            if paths.exists(path) and path.stat().st_size > INSTANCE_LOG_BYTES_MAX:
                 path.replace(path.with_suffix(".log.1"))
             with open(path, "a", encoding="utf-8", opener=platform.open_file) as journal:
                 journal.write(f"{now} {quote_value(user)} {instance} {what}\n")
@@ -216,7 +216,7 @@ class Folder:
         for each in self.path.iterdir():
             if each.name in (_FILE, *_SUPERVISOR_FILES, _LOST_AND_FOUND):
                 continue
-            if each.is_dir() and not each.is_symlink():
+            if paths.is_dir(each) and not paths.is_symlink(each):
                 shutil.rmtree(each)
             else:
                 each.unlink()

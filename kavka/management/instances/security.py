@@ -20,7 +20,7 @@ from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
 from kavka.management.instances.process import working_directory
-from kavka.runtime import children
+from kavka.runtime import children, paths
 from kavka.runtime.atomic_file import PRIVATE, write_file
 from kavka.runtime.texts import tr
 from kavka.security import password_rules
@@ -157,7 +157,7 @@ async def add_user(folder: Path, instance: Instance) -> None:
     """Create the initial user before any broker starts. Raises InstanceError."""
     assert instance.user is not None
     password = folder / _PASSWORD
-    if password.exists():  # otherwise an interrupted attempt has already completed this step
+    if paths.exists(password):  # otherwise an interrupted attempt has already completed this step
         settings = folder / f"{instance.nodes[0].name}.properties"
         await _kavka(
             "users", "set", instance.user, "--config", str(settings),

@@ -14,7 +14,7 @@ import psutil
 
 from kavka.management.instances import zookeeper_logging
 from kavka.management.instances.process import as_user
-from kavka.runtime import children, platform
+from kavka.runtime import children, paths, platform
 from kavka.runtime.atomic_file import make_directory, write_file
 from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
 from kavka.runtime.texts import tr
@@ -69,7 +69,7 @@ def java_command(
             raise ZooKeeperMissing(
                 tr("ZOOKEEPER_HOME=%(path)s does not contain lib/zookeeper-*.jar", path=release)
             )
-    elif (_DEBIAN / _DEBIAN_JARS[0]).exists():
+    elif paths.exists(_DEBIAN / _DEBIAN_JARS[0]):
         netty = sorted(map(str, _DEBIAN.glob("netty-*.jar")))  # for TLS
         jars = [str(_DEBIAN / name) for name in (debian_logger, *_DEBIAN_JARS)]
         class_path = ":".join([*jars, *netty])
@@ -86,7 +86,7 @@ def java_command(
 def foreign_file(home: Path) -> Path | None:
     """Return a file of another ZooKeeper that a server in ``home`` would replace or purge."""
     config = home / _CONFIG
-    if config.exists():
+    if paths.exists(config):
         lines = config.read_text(errors="replace").splitlines()
         return None if _SIGNATURE.issubset(lines) else config
     if zookeeper_logging.is_configured(home):
@@ -158,10 +158,10 @@ def confirm_start(home: Path, pid: int, port: int) -> bool:
     if not is_serving(pid, port):
         return False
     snapshots = home / "data" / "version-2"
-    paths = [*snapshots.glob("snapshot.*")]
+    files = paths.matching(snapshots, "snapshot.*")
     noted = str(home / "snapshots")  # among them, ZooKeeper would take a note for a snapshot
-    redo_failed_sync(noted, *map(str, paths))
-    for path in paths:
+    redo_failed_sync(noted, *map(str, files))
+    for path in files:
         with contextlib.suppress(FileNotFoundError), path.open("rb") as file:  # purged meanwhile
             try:
                 platform.sync_data(file.fileno())

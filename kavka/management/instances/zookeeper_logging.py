@@ -7,6 +7,7 @@ writes DEBUG lines to standard output, and Log4j writes nothing.
 from pathlib import Path
 from typing import Final
 
+from kavka.runtime import paths
 from kavka.runtime.atomic_file import write_file
 
 DEBIAN_LOGGER: Final = "slf4j-simple.jar"
@@ -49,7 +50,7 @@ def files(home: Path) -> list[Path]:
 def is_configured(home: Path) -> bool:
     """Return whether :func:`configure` has written to ``home``."""
     path = home / _LOGBACK_FILE
-    return path.is_file() and path.read_bytes() == _LOGBACK.encode()
+    return paths.is_file(path) and path.read_bytes() == _LOGBACK.encode()
 
 
 def java_options(home: Path) -> list[str]:

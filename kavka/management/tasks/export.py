@@ -30,7 +30,7 @@ from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN
 from kavka.protocol.topics import TopicPartition
-from kavka.runtime import platform
+from kavka.runtime import paths, platform
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
@@ -122,7 +122,7 @@ class _ExportTask:
             await job.save(msgspec.to_builtins(checkpoint))
         checkpoint = msgspec.convert(job.checkpoint, _Checkpoint, strict=False)
         path = file_of(job.directory, job.name, export)
-        available = path.stat().st_size if path.exists() else 0
+        available = path.stat().st_size if paths.exists(path) else 0
         is_ours = (checkpoint.broker, checkpoint.layout) == (job.task.broker, _LAYOUT)
         if not is_ours or available < checkpoint.size:
             checkpoint = _Checkpoint(checkpoint.ranges, job.task.broker, layout=_LAYOUT)

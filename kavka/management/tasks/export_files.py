@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from kavka.protocol.messages.k30011_read_export import FILE_PREFIX
+from kavka.runtime import paths
 
 _NAME_BYTES: Final = 6  # a task's name is this many random bytes, in hexadecimal
 SUFFIXES: Final = {"jsonl": ".jsonl", "csv": ".csv", "segments": ".tar"}
@@ -30,6 +31,6 @@ def export_files(directory: str) -> dict[Path, str]:
     found = {}
     for path in Path(directory).glob(f"{FILE_PREFIX}*"):
         stem = _STEM.fullmatch(path.stem)
-        if stem and path.suffix in SUFFIXES.values() and path.is_file():
+        if stem and path.suffix in SUFFIXES.values() and paths.is_file(path):
             found[path] = stem[1]
     return found

@@ -122,6 +122,8 @@ def _moment_number(logical: str, value: Any) -> Any:
         return (day - _EPOCH.date()).days if is_day else value
     family, _, unit = logical.rpartition("-")
     if isinstance(value, str):
+        if family == "time" and value.removeprefix("T").startswith("24"):
+            raise ValueError("a day ends before 24:00")  # Python would read it as 00:00
         value = time.fromisoformat(value) if family == "time" else datetime.fromisoformat(value)
     if family == "time" and isinstance(value, time):
         value = datetime.combine(_EPOCH, value)

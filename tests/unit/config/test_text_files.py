@@ -60,3 +60,8 @@ def test_a_stream_is_converted_only_if_it_has_a_byte_order_mark(size: int) -> No
 )
 def test_tables_are_read_with_any_separator(text: str) -> None:
     assert list(rows(text)) == [Row(2, ["a,b", "1"]), Row(3, ["c", "2"])]
+
+
+@pytest.mark.parametrize("line", ['sep="\n', "sep=\r\n"])
+def test_a_line_that_names_no_possible_separator_is_a_row(line: str) -> None:
+    assert list(rows(f"{line}a\n")) == [Row(1, [line.strip()]), Row(2, ["a"])]
