@@ -63,7 +63,8 @@ def get(url):
 
 def free_port(first=None):
     """Return a port below the range that systems give to outgoing connections."""
-    for port in range(first or 20_000 + psutil.Process().pid % 8_000, 32_768):
+    own = 30_000 + psutil.Process().pid % 1_300 * 2  # other tests use the ports below
+    for port in range(first or own, 32_768):
         with socket.socket() as probe:
             try:
                 probe.bind(("127.0.0.1", port))
