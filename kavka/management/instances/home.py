@@ -118,7 +118,7 @@ class Home:
 
     def all(self) -> list[Instance]:
         """Return all instances sorted by name, including those whose creation failed."""
-        found = [self.folder(path.parent.name) for path in self.path.glob(f"*/{_FILE}")]
+        found = [self.folder(each.name) for each in _instance_directories(self.path)]
         known = [each for folder in found if (each := folder.try_read()) is not None]
         return sorted(known, key=lambda each: each.name)
 
@@ -253,3 +253,14 @@ class Folder:
             with suppress(OSError):  # it is in use again, or a mount point
                 (self.home.path / marker.name.removeprefix(_DELETING)).rmdir()
             marker.unlink()
+
+
+def _instance_directories(home: Path) -> list[Path]:
+    """Return the directories that hold an instance, without those that this user may not read."""
+    found = []
+    with suppress(PermissionError):
+        for each in paths.matching(home, "*"):
+            with suppress(PermissionError):
+                if paths.exists(each / _FILE):
+                    found.append(each)
+    return found

@@ -9,6 +9,7 @@ from decimal import Context, Decimal, Inexact, InvalidOperation
 from typing import Any, Final
 from uuid import UUID
 
+from kavka.runtime.times import from_iso
 from kavka.schemas.avro.model import Type
 from kavka.schemas.errors import InvalidRecord, show
 
@@ -124,7 +125,7 @@ def _moment_number(logical: str, value: Any) -> Any:
     if isinstance(value, str):
         if family == "time" and value.removeprefix("T").startswith("24"):
             raise ValueError("a day ends before 24:00")  # Python would read it as 00:00
-        value = time.fromisoformat(value) if family == "time" else datetime.fromisoformat(value)
+        value = from_iso(time, value) if family == "time" else from_iso(datetime, value)
     if family == "time" and isinstance(value, time):
         value = datetime.combine(_EPOCH, value)
     elif family == "time" or not isinstance(value, datetime):

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from kavka.client.copy import backup
+from kavka.management.instances.home import Home
 from kavka.runtime import paths
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -60,6 +61,13 @@ def test_an_unreadable_backup_is_not_taken_for_a_new_one(tmp_path, monkeypatch):
         backup.write_backup(directory, "another cluster", dry_run=True),
     ):
         pass
+
+
+def test_an_unreadable_instance_is_not_left_out(tmp_path, monkeypatch):
+    (tmp_path / "orders").mkdir()
+    make_unreadable(tmp_path / "orders", monkeypatch)
+    with pytest.raises(OSError, match="Input/output error"):
+        Home(tmp_path).all()
 
 
 def test_the_source_does_not_use_the_tests_of_pathlib():
