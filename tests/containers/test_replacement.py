@@ -1,5 +1,7 @@
 """The image with the files, secrets and volumes of Kafka's images, also after an upgrade."""
 
+import shutil
+
 import pytest
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
@@ -23,6 +25,7 @@ def earlier_image(running_engine, tmp_path_factory):
     context = tmp_path_factory.mktemp("release")
     unpack = f"git archive {LAST_RELEASE_THAT_IGNORED_THE_FILES} | tar -x -C {context}"
     run("bash", "-o", "pipefail", "-c", unpack, cwd=CHECKOUT)
+    shutil.copy(CHECKOUT / "image-requirements.txt", context)  # the engine has only these wheels
     build("localhost/kavka:earlier", context)
     return "localhost/kavka:earlier"
 
