@@ -9,7 +9,7 @@ from pathlib import Path
 from kazoo.client import KazooClient
 
 from kavka.management.instances.zookeeper import java_command
-from tests.java import command, run_tool
+from tests.java import class_path, command, run_tool
 from tests.support.broker_process import wait_for
 from tests.support.zookeeper import require_zookeeper
 
@@ -58,7 +58,9 @@ def server_command(release: str, config: Path, jvm_flags: Sequence[str] = ()) ->
     """Return the command line of a broker that logs its warnings to standard error."""
     ahead = ""
     if not _uses_kraft(release):
-        ahead = installed_zookeeper().replace("slf4j-nop", "slf4j-simple")
+        # Debian's ZooKeeper brings a snappy-java whose native library only Debian's Java finds.
+        snappy = [jar for jar in class_path(release).split(":") if "snappy-java" in jar]
+        ahead = ":".join([*snappy, installed_zookeeper().replace("slf4j-nop", "slf4j-simple")])
     java, *rest = command(release, "kafka.Kafka", str(config), ahead=ahead, flags=jvm_flags)
     return [java, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", *rest]
 
