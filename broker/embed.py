@@ -151,10 +151,12 @@ class EmbeddedBroker:
     def _run(self, config: "BrokerConfig") -> None:
         # Imported here so that importing this module stays cheap.
         from kavka.broker.world import World
+        from kavka.runtime.native_tasks import use_native_tasks
 
         world = observer.current.world_for(self, self._world or World())
         try:
             with asyncio.Runner(loop_factory=world.new_event_loop) as runner:
+                use_native_tasks(runner.get_loop())
                 runner.run(self._serve(config, world))
         except BaseException as error:
             self._failure = error

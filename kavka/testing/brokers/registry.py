@@ -17,6 +17,7 @@ from kavka.config.limits import LISTEN_BACKLOG
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
 from kavka.runtime import platform
 from kavka.runtime.addresses import format_address, split_address
+from kavka.runtime.native_tasks import use_native_tasks
 
 if TYPE_CHECKING:
     from kavka.management.registry.store import MemoryStore
@@ -111,6 +112,7 @@ class FixtureRegistry:
                 self._listen() as listener,
                 asyncio.Runner(loop_factory=ControlledClock().new_event_loop) as runner,
             ):
+                use_native_tasks(runner.get_loop())
                 runner.run(self._serve(listener, started))
         except BaseException as error:
             if started.done():
