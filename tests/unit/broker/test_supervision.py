@@ -46,6 +46,7 @@ SUPERVISED = {
     "kavka/runtime/host_name.py": (1, "falls back to the short name"),
     "kavka/runtime/log_output.py": (2, "catches write errors, and nothing waits long for it"),
     "kavka/runtime/resolver.py": (2, "hands a lookup's error to its callers"),
+    "kavka/runtime/native_tasks.py": (1, "only builds the tasks that other code starts"),
     "broker/assembly.py": (1, "awaits the task"),
     "broker/server.py": (3, "awaits the tasks, and its timer only ends the process"),
     "broker/embed.py": (1, "raises the thread's error from start() or stop()"),
