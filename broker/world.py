@@ -17,7 +17,6 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from kavka.config.volumes import STORE_FILE
-from kavka.runtime import paths
 from kavka.runtime.clock import Clock, SystemClock
 from kavka.runtime.platform import new_event_loop
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
@@ -43,9 +42,10 @@ async def open_store(config: "BrokerConfig", directory: str, clock: Clock) -> "M
         from kavka.replication.store.local import LocalStore
 
         return await LocalStore.open(path, clock)
-    from pathlib import Path  # a standalone broker does not need this import
+    from pathlib import Path  # a standalone broker does not need these imports
 
     from kavka.broker.cluster import zookeeper
+    from kavka.runtime import paths
 
     store = await zookeeper.open_store(config)
     if paths.exists(Path(path)):

@@ -34,9 +34,8 @@ _SCRAM_FORM: Final = "--add-scram must have the form SCRAM-SHA-256=[name=NAME,pa
 
 def _own_file(path: str) -> str | None:
     """Return ``path``, or None if it is a file that only Kafka's images would generate."""
-    return (
-        None if os.path.abspath(path) in _GENERATED_FILES and not paths.exists(Path(path)) else path
-    )
+    is_generated = os.path.abspath(path) in _GENERATED_FILES
+    return None if is_generated and not paths.exists(Path(path)) else path
 
 
 @click.command()

@@ -34,12 +34,10 @@ def raise_open_file_limit(at_most: int | None = None) -> None:
     if _resource is None or (soft := open_file_limit()) is None:
         return
     hard = _resource.getrlimit(_resource.RLIMIT_NOFILE)[1]
-    wanted = hard
-    if at_most is not None and (hard == _resource.RLIM_INFINITY or hard > at_most):
-        wanted = at_most
+    wanted = hard if at_most is None else min(hard, at_most)
     # macOS reports an unlimited hard limit, but some versions reject a soft limit above OPEN_MAX.
     for limit in (wanted, _MACOS_OPEN_MAX):
-        if limit > soft or limit == _resource.RLIM_INFINITY:
+        if limit > soft:
             with contextlib.suppress(OSError, ValueError):
                 _resource.setrlimit(_resource.RLIMIT_NOFILE, (limit, hard))
                 return

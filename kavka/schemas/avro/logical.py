@@ -116,6 +116,12 @@ def _decimal_bytes(avro: Type, value: Decimal | str | float) -> bytes:
     return unscaled.to_bytes(size, signed=True)
 
 
+def _parse_time_of_day(text: str) -> time:
+    if text.removeprefix("T").startswith("24"):
+        raise ValueError("a day ends before 24:00")  # Python would read it as 00:00
+    return from_iso(time, text)
+
+
 def _moment_number(logical: str, value: Any) -> Any:
     if logical == "date":
         day = date.fromisoformat(value) if isinstance(value, str) else value
@@ -123,9 +129,7 @@ def _moment_number(logical: str, value: Any) -> Any:
         return (day - _EPOCH.date()).days if is_day else value
     family, _, unit = logical.rpartition("-")
     if isinstance(value, str):
-        if family == "time" and value.removeprefix("T").startswith("24"):
-            raise ValueError("a day ends before 24:00")  # Python would read it as 00:00
-        value = from_iso(time, value) if family == "time" else from_iso(datetime, value)
+        value = _parse_time_of_day(value) if family == "time" else from_iso(datetime, value)
     if family == "time" and isinstance(value, time):
         value = datetime.combine(_EPOCH, value)
     elif family == "time" or not isinstance(value, datetime):

@@ -87,8 +87,8 @@ def paired_fields(cls: type[Struct], entity: Any, version: int) -> list[tuple[Fi
     # kio drops the unit suffix from durations and timestamps, and splits "2pc" differently.
     for mine, other in names:
         bare = mine.replace("_", "")
-        renamed = f"{bare}ormemberepoch"  # Kafka's newer name for a generation id
-        assert other.replace("_", "") in (bare, bare.removesuffix("ms"), renamed), names
+        is_renamed = (mine, other) == ("generation_id", "generation_id_or_member_epoch")
+        assert is_renamed or other.replace("_", "") in (bare, bare.removesuffix("ms")), names
     return [(field, other, kio_type(other.type)) for field, other in zip(ours, theirs, strict=True)]
 
 
