@@ -16,6 +16,7 @@ from kavka.config.broker_table import LOG_LEVELS
 from kavka.config.listeners import entries_by_name
 from kavka.config.option import ConfigError
 from kavka.config.options import LISTENER_PREFIX, Setting, option_of
+from kavka.runtime import paths
 
 # Mount points: Apache's and Confluent's first, then Bitnami's.
 MOUNTED_FILES: Final = (
@@ -213,7 +214,7 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
     return ImageEnvironment(
         settings=tuple(settings),
         defaults=(*(_defaults(environment) if keys else ()), *_bitnami_tls(environment)),
-        mounted_file=next(filter(os.path.isfile, MOUNTED_FILES), None),
+        mounted_file=next(filter(has_file, MOUNTED_FILES), None),
         advertises_host=not keys.isdisjoint(("listeners", "zookeeper.connect")),
         warnings=(warning,) if ignored else (),
     )
@@ -293,6 +294,19 @@ def _setting(variable: str, value: str) -> Setting:
         raise ConfigError("", f"Invalid escape sequence: {error} ({origin})") from None
 
 
+def has_file(path: str) -> bool:
+    """Return whether the container has a file that the broker would use. Raises ConfigError.
+
+    If a failed volume passed for an empty one, the broker would start without its authentication.
+    """
+    try:
+        return paths.is_file(path)
+    except PermissionError:  # the directory may be meant for another user, and gets a warning
+        return False
+    except OSError as error:
+        raise ConfigError("", f"Cannot read {path}: {error.strerror}") from None
+
+
 def _read_text(path: str, origin: str) -> str:
     try:
         with open(path, "rb") as file:
@@ -327,7 +341,7 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
     pem = environment.get("KAFKA_TLS_TYPE", "JKS").upper() == "PEM"
     extension = "pem" if pem else "jks"
     candidates = (os.path.join(each, f"kafka.keystore.{extension}") for each in CERTS_DIRS)
-    key_store = next(filter(os.path.isfile, candidates), None)
+    key_store = next(filter(has_file, candidates), None)
     if key_store is None:
         return []
     directory = os.path.dirname(key_store)
@@ -466,7 +480,7 @@ def _jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEn
             system_properties[name] = value if name == _JAAS_PROPERTY else equals + value
             if name == _JAAS_PROPERTY:
                 origin = variables.origin(variable)
-    path = system_properties.get(_JAAS_PROPERTY) or next(filter(os.path.isfile, JAAS_FILES), None)
+    path = system_properties.get(_JAAS_PROPERTY) or next(filter(has_file, JAAS_FILES), None)
     if path is None:
         return {}
     path = re.sub(r"^file:(//(?=/))?", "", jaas.expand(path, system_properties))

@@ -8,6 +8,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from kavka.runtime import paths
+
 MOUNT_TABLE = "/proc/self/mountinfo"
 DEFAULT_VARIABLE: Final = "KAVKA_DEFAULT_LOG_DIRS"
 
@@ -140,6 +142,24 @@ def store_directories(log_dirs: Sequence[str], suffix: str = "") -> list[str]:
     """Return the log directories that hold a standalone broker's metadata."""
     name = STORE_FILE + suffix
     return [each for each in log_dirs if os.access(os.path.join(each, name), os.F_OK)]
+
+
+def directory_for_store(log_dirs: Sequence[str]) -> str:
+    """Return the directory in which to open or create a standalone broker's metadata.
+
+    Raises OSError if no directory has the file, but an unreadable one may. A new file would hide
+    the real one when its disk returns.
+    """
+    failure = None
+    for each in log_dirs:
+        try:
+            if paths.exists(os.path.join(each, STORE_FILE)):
+                return each
+        except OSError as error:
+            failure = error
+    if failure is not None and len(log_dirs) > 1:
+        raise failure
+    return main_directory(log_dirs)
 
 
 def main_directory(log_dirs: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ from contextlib import closing, suppress
 from pathlib import PurePath
 from typing import Final
 
+from kavka.runtime import paths
 from kavka.runtime.failed_sync import NOTE_SUFFIX
 from kavka.runtime.loggers import get_logger
 from kavka.storage.fs import FileSystem
@@ -27,11 +28,11 @@ def sync_external(fs: FileSystem, path: str) -> bool:
     Returns False if a write has failed. A pipe or a file on a read-only volume cannot be synced,
     and must still be usable.
     """
-    if not os.path.isfile(path):  # noqa: PTH113 (never raises); opening a pipe would block
-        return True
     names = os.path.realpath(path), os.path.abspath(path)  # they differ for a symbolic link
     directories = dict.fromkeys(str(each) for name in names for each in PurePath(name).parents)
     try:
+        if not paths.is_file(path):  # opening a pipe would block
+            return True
         with closing(fs.open(path)) as file:
             fs.fdatasync(file)
         for directory in directories:
@@ -49,7 +50,10 @@ def sync_key_file(fs: FileSystem, path: str, log_dirs: Sequence[str], *, has_new
     Until the file is written again, a sync succeeds without writing it. The failure is therefore
     noted in ``log_dirs``, under the file's modification time. *May block long.*
     """
-    found = fs.stat(path) if os.path.isfile(path) else None  # noqa: PTH113 (never raises)
+    try:
+        found = fs.stat(path) if paths.is_file(path) else None
+    except OSError as error:
+        return error.errno not in _FAILED_WRITE
     if found is None:
         return True
     notes = [os.path.join(each, f".kavka_keys-{found.mtime_ms}{NOTE_SUFFIX}") for each in log_dirs]

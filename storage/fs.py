@@ -1,4 +1,4 @@
-# ruff: noqa: PTH103, PTH105, PTH108, PTH112, PTH114, PTH106, PTH116, PTH208
+# ruff: noqa: PTH103, PTH105, PTH108, PTH112, PTH106, PTH116, PTH208
 """The file system abstraction that all disk access goes through.
 
 Storage code receives a :class:`FileSystem` and never calls the file functions of ``os`` directly.
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime import platform
+from kavka.runtime.paths import is_symlink
 
 if TYPE_CHECKING:
     from socket import socket
@@ -397,7 +398,7 @@ class FileSystem:
 
     def is_link(self, path: str) -> bool:
         """Return whether ``path`` is a symbolic link."""
-        return os.path.islink(path)
+        return is_symlink(path)
 
     def exists(self, path: str) -> bool:
         """Return whether a file or directory exists at ``path``."""

@@ -1,4 +1,4 @@
-# ruff: noqa: PTH108, PTH110
+# ruff: noqa: PTH108
 """Making a small, growing file durable after its sync has failed.
 
 After a failed write-back, Linux keeps the pages in its cache and marks them as clean. They pass
@@ -13,7 +13,7 @@ import os
 from contextlib import suppress
 from typing import Final
 
-from kavka.runtime import platform
+from kavka.runtime import paths, platform
 
 NOTE_SUFFIX: Final = ".sync-failed"
 _CHUNK: Final = 1 << 20
@@ -35,7 +35,7 @@ def redo_failed_sync(path: str, *others: str) -> None:
     The note also stands for the files ``others``, such as a rotated one. Missing files are skipped.
     *May block long.* Raises OSError, and then keeps the note.
     """
-    if os.path.exists(path + NOTE_SUFFIX):
+    if paths.exists(path + NOTE_SUFFIX):
         for each in (path, *others):
             with suppress(FileNotFoundError):
                 _rewrite(each)

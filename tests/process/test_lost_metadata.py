@@ -9,6 +9,8 @@ from contextlib import closing
 import pytest
 from confluent_kafka import Consumer, ShareConsumer, TopicPartition
 
+from kavka.broker.server import Server, StartupError
+from kavka.config import load
 from kavka.replication import znodes
 from kavka.replication.store.local import LocalStore
 from kavka.runtime.clock import SystemClock
@@ -17,6 +19,7 @@ from kavka.storage.fs import FileSystem
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.cli import run
 from tests.support.logs import batch, records
+from tests.support.unreadable import make_unreadable
 from tests.support.wire import WireClient
 from tests.unit.storage.cleaner_support import keyed_batch
 
@@ -58,6 +61,35 @@ def test_a_new_directory_may_be_listed_first(data, tmp_path):
         assert "does not know" not in broker.log()
     assert not (tmp_path / "new/metadata.db").exists()
     assert "expiring" in (data / "audit.log").read_text()
+
+
+def test_a_start_does_not_hide_unreadable_metadata_behind_a_new_file(data, tmp_path, monkeypatch):
+    async def start_and_stop():  # in this thread, because an embedded broker ignores patches
+        server = Server(load.from_mapping(settings, {}).config)
+        await server.start()
+        await server.stop()
+
+    settings = SETTINGS | {
+        "log.dirs": f"{tmp_path / 'new'},{data}",
+        "listeners": f"PLAINTEXT://127.0.0.1:{free_port()}",
+    }
+    make_unreadable(data / "metadata.db", monkeypatch)
+    with pytest.raises(StartupError, match=f"{data}/metadata.db: Input/output error"):
+        asyncio.run(start_and_stop())
+    assert not (tmp_path / "new/metadata.db").exists()
+
+
+def test_a_command_does_not_hide_unreadable_metadata_behind_a_new_file(data, tmp_path, monkeypatch):
+    make_unreadable(data / "metadata.db", monkeypatch)
+    result = run("users", "list", "--set", f"log.dirs={tmp_path / 'new'},{data}")
+    assert not (tmp_path / "new/metadata.db").exists()
+    assert result.returncode == 1
+    assert "Input/output error" in result.stderr
+
+
+def test_an_unreadable_directory_does_not_bar_the_metadata_in_another(data, tmp_path, monkeypatch):
+    make_unreadable(tmp_path / "failed", monkeypatch)
+    assert run("users", "list", "--set", f"log.dirs={tmp_path / 'failed'},{data}").returncode == 0
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

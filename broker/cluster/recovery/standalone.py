@@ -7,7 +7,7 @@ from kavka.broker.cluster.recovery.plan import partition_of, plan_recovery
 from kavka.broker.cluster.recovery.rebuild import Recovery, RecoveryError, as_recovery_errors
 from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
 from kavka.config.broker import BrokerConfig
-from kavka.config.volumes import STORE_FILE, main_directory
+from kavka.config.volumes import STORE_FILE, directory_for_store
 from kavka.replication.store.base import StoreUnavailable
 from kavka.replication.store.local import LocalStore
 from kavka.storage.names import kind_of
@@ -24,7 +24,7 @@ async def recover_standalone(
         _require_one_id_per_topic(survey)
         for path in _stray_logs(config, world):
             say(f"Left out {path}. To use that log, move it back and run this command again.")
-        path = os.path.join(main_directory(config.log_dirs), STORE_FILE)
+        path = os.path.join(directory_for_store(config.log_dirs), STORE_FILE)
         try:
             store = await LocalStore.open(path, world.clock)
         except StoreUnavailable as error:

@@ -448,18 +448,23 @@ def _unless_completed(
     return remaining
 
 
-def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:
-    """Write the files. Writes nothing if one of them exists and ``overwrite`` is false."""
-    from kavka.runtime.atomic_file import PRIVATE, atomic_file, make_directory
-
-    existing = [file.name for file in files if os.path.lexists(directory / file.name)]
-    if existing and not overwrite:
+def _reject_existing(directory: "Path", files: "list[GeneratedFile]") -> None:
+    """Raise ConfigError if one of the files exists, and OSError if that is unknown."""
+    if existing := [file.name for file in files if paths.lexists(directory / file.name)]:
         raise ConfigError(
             "",
             f"{', '.join(existing[:3])}{' and others' if len(existing) > 3 else ''} in {directory} "
             "would be overwritten: choose another --dir, or add --overwrite",
         )
+
+
+def _write(directory: "Path", files: "list[GeneratedFile]", overwrite: bool) -> None:
+    """Write the files. Writes nothing if one of them exists and ``overwrite`` is false."""
+    from kavka.runtime.atomic_file import PRIVATE, atomic_file, make_directory
+
     try:
+        if not overwrite:
+            _reject_existing(directory, files)
         # The files only work together, so none is replaced until all are written.
         with ExitStack() as stack:
             for file in reversed(files):  # the stack replaces them in the opposite order

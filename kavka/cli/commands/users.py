@@ -432,11 +432,11 @@ async def opened_store(config: "BrokerConfig") -> "AsyncIterator[MetadataStore]"
     try:
         store: MetadataStore
         if config.embedded:
-            from kavka.config.volumes import STORE_FILE, main_directory
+            from kavka.config.volumes import STORE_FILE, directory_for_store
             from kavka.replication.store.local import LocalStore
             from kavka.runtime.atomic_file import make_directory
 
-            directory = os.path.abspath(main_directory(config.log_dirs))
+            directory = os.path.abspath(directory_for_store(config.log_dirs))
             make_directory(directory)
             lock = DirectoryLock(FileSystem(), directory)
             store = await LocalStore.open(os.path.join(directory, STORE_FILE), clock)

@@ -58,7 +58,7 @@ def os_user_name() -> str:
 def foreign_entry(directory: Path, own: Container[str] = ()) -> Path | None:
     """Return an entry of ``directory`` that is not among Kavka's ``own``, or None."""
     if not paths.is_dir(directory):
-        return directory if os.path.lexists(directory) else None
+        return directory if paths.lexists(directory) else None
     for each in sorted(directory.iterdir()):
         if each.name not in own and each.name != _LOST_AND_FOUND and not is_temporary(each.name):
             return each

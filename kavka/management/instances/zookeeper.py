@@ -92,7 +92,7 @@ def foreign_file(home: Path) -> Path | None:
     if zookeeper_logging.is_configured(home):
         return None
     used = [config, *zookeeper_logging.files(home), home / "data/myid", home / "data/version-2"]
-    return next(filter(os.path.lexists, used), None)
+    return next(filter(paths.lexists, used), None)
 
 
 def configure(home: Path, port: int, lines: Sequence[str] = ()) -> None:

@@ -15,6 +15,7 @@ from kavka.config.option import ConfigError
 from kavka.storage.directories import meta
 from tests.support.broker_process import free_port
 from tests.support.image import image_environment, move_image_files
+from tests.support.unreadable import make_unreadable
 
 AUTHORIZER = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
 FOREVER = "log.retention.hours=-1"
@@ -67,6 +68,21 @@ class Container:
 @pytest.fixture
 def container(tmp_path, monkeypatch):
     return Container(tmp_path, monkeypatch)
+
+
+@pytest.mark.parametrize("name", ["shared", "kafka", "base"])
+def test_a_settings_file_on_a_failed_volume_stops_the_start(container, monkeypatch, name):
+    file = container.root / f"{name}.properties"
+    make_unreadable(file, monkeypatch)
+    with pytest.raises(ConfigError, match=f"Cannot read {file}: Input/output error"):
+        container.start(AUTHORIZER, file=file)
+
+
+def test_a_failed_volume_with_an_unused_file_does_not_stop_the_start(container, monkeypatch):
+    make_unreadable(container.root / "unread.properties", monkeypatch)
+    make_unreadable(container.base, monkeypatch)
+    config = container.start(AUTHORIZER, file=container.root / "shared.properties")
+    assert config.value("authorizer.class.name")
 
 
 def test_variables_override_the_base_file(container):

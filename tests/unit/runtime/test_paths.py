@@ -3,30 +3,24 @@
 import errno
 import os
 import re
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from kavka.client.copy import backup
+from kavka.management.instances import zookeeper
 from kavka.management.instances.home import Home
 from kavka.runtime import paths
+from kavka.runtime.failed_sync import note_failed_sync, redo_failed_sync
+from kavka.storage.external_files import sync_external, sync_key_file
+from kavka.storage.fs import FileSystem
+from tests.support.cli import run
+from tests.support.unreadable import make_unreadable
 
 ROOT = Path(__file__).resolve().parents[3]
 PACKAGES = ("broker", "config", "kavka", "protocol", "replication", "storage")
 TESTS = (paths.exists, paths.is_dir, paths.is_file, paths.is_symlink)
-
-
-def make_unreadable(directory, monkeypatch):
-    def failing(function):
-        def call(path, *arguments, **options):
-            if str(path).startswith(str(directory)):
-                raise OSError(errno.EIO, "Input/output error")
-            return function(path, *arguments, **options)
-
-        return call
-
-    for name in "stat", "lstat", "scandir", "listdir":
-        monkeypatch.setattr(os, name, failing(getattr(os, name)))
 
 
 def test_each_kind_of_path_is_recognized(tmp_path):
@@ -40,11 +34,13 @@ def test_each_kind_of_path_is_recognized(tmp_path):
     assert answers("link") == ["exists", "is_dir", "is_symlink"]
     assert answers("loop") == ["is_symlink"]
     assert answers("missing") == answers("file/below") == answers("\0") == []
+    assert paths.lexists(tmp_path / "loop")
+    assert not paths.lexists(tmp_path / "missing")
     assert paths.matching(tmp_path, "f*") == [tmp_path / "file"]
     assert paths.matching(tmp_path / "missing", "*") == []
 
 
-@pytest.mark.parametrize("test", [*TESTS, lambda path: paths.matching(path, "*")])
+@pytest.mark.parametrize("test", [*TESTS, paths.lexists, lambda path: paths.matching(path, "*")])
 def test_an_error_is_no_answer(test, tmp_path, monkeypatch):
     make_unreadable(tmp_path / "unreadable", monkeypatch)
     with pytest.raises(OSError, match="Input/output error"):
@@ -68,6 +64,53 @@ def test_an_unreadable_instance_is_not_left_out(tmp_path, monkeypatch):
     make_unreadable(tmp_path / "orders", monkeypatch)
     with pytest.raises(OSError, match="Input/output error"):
         Home(tmp_path).all()
+
+
+def test_a_removal_does_not_follow_a_link_after_a_passing_error(tmp_path, monkeypatch):
+    def fail_once(path, **options):
+        monkeypatch.undo()
+        raise OSError(errno.EIO, "Input/output error")
+
+    (tmp_path / "mine").mkdir()
+    (tmp_path / "mine/notes").touch()
+    (tmp_path / "link").symlink_to("mine")
+    for name in "stat", "lstat":
+        monkeypatch.setattr(os, name, fail_once)
+    with suppress(OSError):
+        FileSystem().remove_tree(str(tmp_path / "link"))
+    assert (tmp_path / "mine/notes").exists()
+
+
+def test_an_unreadable_note_does_not_pass_for_a_good_sync(tmp_path, monkeypatch):
+    path = str(tmp_path / "file")
+    note_failed_sync(path)
+    make_unreadable(f"{path}.", monkeypatch)
+    with pytest.raises(OSError, match="Input/output error"):
+        redo_failed_sync(path)
+
+
+def test_an_unreadable_key_file_does_not_pass_for_a_synced_one(tmp_path, monkeypatch):
+    keys = tmp_path / "keys"
+    keys.touch()
+    make_unreadable(keys, monkeypatch)
+    assert not sync_external(FileSystem(), str(keys))
+    assert not sync_key_file(FileSystem(), str(keys), [], has_new_key=True)
+
+
+def test_an_unreadable_authority_is_not_replaced(tmp_path, monkeypatch):
+    (tmp_path / "ca-key").write_text("mine")
+    make_unreadable(tmp_path / "ca-key", monkeypatch)
+    result = run("certs", "generate", "--dir", str(tmp_path))
+    assert (tmp_path / "ca-key").read_text() == "mine"
+    assert result.returncode == 1
+    assert "Input/output error" in result.stderr
+
+
+def test_unreadable_data_of_a_zookeeper_does_not_pass_for_none(tmp_path, monkeypatch):
+    (tmp_path / "data/version-2").mkdir(parents=True)
+    make_unreadable(tmp_path / "data", monkeypatch)
+    with pytest.raises(OSError, match="Input/output error"):
+        zookeeper.foreign_file(tmp_path)
 
 
 def test_the_source_does_not_use_the_tests_of_pathlib():
