@@ -14,9 +14,9 @@ from kavka.config import jaas, kafka_defaults, kafka_table, properties, registry
 from kavka.config.broker import BrokerConfig
 from kavka.config.broker_table import LOG_LEVELS
 from kavka.config.listeners import entries_by_name
+from kavka.config.lookups import has_file
 from kavka.config.option import ConfigError
 from kavka.config.options import LISTENER_PREFIX, Setting, option_of
-from kavka.runtime import paths
 
 # Mount points: Apache's and Confluent's first, then Bitnami's.
 MOUNTED_FILES: Final = (
@@ -130,7 +130,6 @@ class ImageEnvironment(NamedTuple):
     """Settings that override the properties file."""
     defaults: tuple[Setting, ...] = ()
     """Settings that rank below the properties file."""
-    mounted_file: str | None = None
     advertises_host: bool = False
     """Whether the image would advertise the container's host name rather than localhost."""
     warnings: tuple[str, ...] = ()
@@ -214,10 +213,14 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
     return ImageEnvironment(
         settings=tuple(settings),
         defaults=(*(_defaults(environment) if keys else ()), *_bitnami_tls(environment)),
-        mounted_file=next(filter(has_file, MOUNTED_FILES), None),
         advertises_host=not keys.isdisjoint(("listeners", "zookeeper.connect")),
         warnings=(warning,) if ignored else (),
     )
+
+
+def mounted_file() -> str | None:
+    """Return the first of ``MOUNTED_FILES`` that exists. Raises ConfigError."""
+    return next(filter(has_file, MOUNTED_FILES), None)
 
 
 def initial_topics(environment: Mapping[str, str]) -> list[InitialTopic]:
@@ -294,19 +297,6 @@ def _setting(variable: str, value: str) -> Setting:
         raise ConfigError("", f"Invalid escape sequence: {error} ({origin})") from None
 
 
-def has_file(path: str) -> bool:
-    """Return whether the container has a file that the broker would use. Raises ConfigError.
-
-    If a failed volume passed for an empty one, the broker would start without its authentication.
-    """
-    try:
-        return paths.is_file(path)
-    except PermissionError:  # the directory may be meant for another user, and gets a warning
-        return False
-    except OSError as error:
-        raise ConfigError("", f"Cannot read {path}: {error.strerror}") from None
-
-
 def _read_text(path: str, origin: str) -> str:
     try:
         with open(path, "rb") as file:
@@ -341,7 +331,7 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
     pem = environment.get("KAFKA_TLS_TYPE", "JKS").upper() == "PEM"
     extension = "pem" if pem else "jks"
     candidates = (os.path.join(each, f"kafka.keystore.{extension}") for each in CERTS_DIRS)
-    key_store = next(filter(has_file, candidates), None)
+    key_store = next(filter(os.path.isfile, candidates), None)
     if key_store is None:
         return []
     directory = os.path.dirname(key_store)

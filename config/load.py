@@ -114,8 +114,10 @@ def _read_as_image(
 
     environment, warnings = images.with_secrets(environment)
     image = images.read(environment)
-    path = image.mounted_file if given is None else given
-    found = image_files.find(environment) if path is None and image.is_broker else None
+    path, found = given, None
+    if path is None and image.is_broker:
+        path = images.mounted_file()
+        found = image_files.find(environment) if path is None else None
     sources = file_adoption.Sources([], [*image.settings, *own])
     if found is not None and found.overrides_variables:
         sources = file_adoption.Sources(image.settings, own)

@@ -74,9 +74,10 @@ def defaults(
     therefore kept only if the default listeners are in use and ``localhost`` is true.
     """
     found = {setting.key: setting for setting in settings(environment, _DEFAULT_PREFIX)}
+    has_log_dirs = "log.dirs" in explicit and explicit["log.dirs"].value.strip() != ""
     if "log.dir" in explicit:
         found.pop("log.dirs", None)
-    elif directory := volumes.default_directory(environment):
+    elif not has_log_dirs and (directory := volumes.default_directory(environment)):
         found["log.dirs"] = found["log.dirs"]._replace(value=directory)
     has_profile = "profile" in explicit and explicit["profile"].value.strip() != "default"
     if has_profile or any(name in explicit for name in _ADDRESS_SETTINGS):
@@ -101,7 +102,9 @@ def abandoned_data(environment: Mapping[str, str], config: BrokerConfig) -> list
     in the user's properties file, so they wrote the data to the default directory.
     """
     default = environment.get(volumes.DEFAULT_VARIABLE)
-    if not default or not volumes.has_data(default) or any(map(volumes.has_data, config.log_dirs)):
+    if not default or not volumes.has_visible_data(default):
+        return []
+    if any(map(volumes.has_visible_data, config.log_dirs)):
         return []
     return [
         f"WARNING: {default} contains a broker's data, but this broker starts empty in "

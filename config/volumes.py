@@ -8,7 +8,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kavka.runtime import paths
+from kavka.config.lookups import directories_with, has_file
 
 MOUNT_TABLE = "/proc/self/mountinfo"
 DEFAULT_VARIABLE: Final = "KAVKA_DEFAULT_LOG_DIRS"
@@ -54,6 +54,7 @@ def default_directory(environment: Mapping[str, str]) -> str | None:
     """Return the data directory to use if ``log.dirs`` is unset, or None outside the image.
 
     The image's own directory wins if it has data, or if the user has mounted a volume there.
+    Raises ConfigError.
     """
     own = environment.get(DEFAULT_VARIABLE)
     if not own:
@@ -105,7 +106,7 @@ def _unused_host_directories(log_dirs: Sequence[str]) -> list[str]:
     default = Path(DATA_DIRECTORIES[_WURSTMEISTER_POINT])
     found = sorted(map(str, default.parent.glob(f"{default.name}-*")))
     used = [os.path.normpath(each) for each in log_dirs]
-    unused = [each for each in found if has_data(each) and each not in used]
+    unused = [each for each in found if has_visible_data(each) and each not in used]
     if not unused:
         return []
     return [
@@ -134,7 +135,12 @@ def _volume_warnings(point: str, log_dirs: Sequence[str]) -> list[str]:
 
 
 def has_data(directory: str) -> bool:
-    """Return whether a broker has stored anything in ``directory``."""
+    """Return whether a broker has stored anything in ``directory``. Raises ConfigError."""
+    return any(has_file(os.path.join(directory, name)) for name in _DATA_FILES)
+
+
+def has_visible_data(directory: str) -> bool:
+    """Return what :func:`has_data` does, but False for a failed volume. For warnings only."""
     return any(os.access(os.path.join(directory, name), os.F_OK) for name in _DATA_FILES)
 
 
@@ -147,19 +153,11 @@ def store_directories(log_dirs: Sequence[str], suffix: str = "") -> list[str]:
 def directory_for_store(log_dirs: Sequence[str]) -> str:
     """Return the directory in which to open or create a standalone broker's metadata.
 
-    Raises OSError if no directory has the file, but an unreadable one may. A new file would hide
-    the real one when its disk returns.
+    Raises ConfigError if only an unreadable directory may have the file. A new one would hide it
+    when its disk returns.
     """
-    failure = None
-    for each in log_dirs:
-        try:
-            if paths.exists(os.path.join(each, STORE_FILE)):
-                return each
-        except OSError as error:
-            failure = error
-    if failure is not None and len(log_dirs) > 1:
-        raise failure
-    return main_directory(log_dirs)
+    found = directories_with(STORE_FILE, log_dirs)
+    return found[0] if found else main_directory(log_dirs)
 
 
 def main_directory(log_dirs: Sequence[str]) -> str:

@@ -28,11 +28,11 @@ def sync_external(fs: FileSystem, path: str) -> bool:
     Returns False if a write has failed. A pipe or a file on a read-only volume cannot be synced,
     and must still be usable.
     """
-    names = os.path.realpath(path), os.path.abspath(path)  # they differ for a symbolic link
-    directories = dict.fromkeys(str(each) for name in names for each in PurePath(name).parents)
     try:
         if not paths.is_file(path):  # opening a pipe would block
             return True
+        names = os.path.realpath(path), os.path.abspath(path)  # they differ for a symbolic link
+        directories = dict.fromkeys(str(each) for name in names for each in PurePath(name).parents)
         with closing(fs.open(path)) as file:
             fs.fdatasync(file)
         for directory in directories:

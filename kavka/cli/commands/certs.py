@@ -3,8 +3,8 @@
 import os
 import re
 import stat
-from collections.abc import Sequence
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -16,7 +16,7 @@ from kavka.config import load
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint
 from kavka.config.option import ConfigError
-from kavka.config.text_files import TextError, read_text
+from kavka.config.text_files import TextError, decode
 from kavka.runtime import paths
 from kavka.runtime.addresses import format_address
 
@@ -152,7 +152,8 @@ def generate(
         )
     files += _stores(maker, authority, names, client_name, password, client_password)
     if keep_ca:
-        files = [keeping_authorities(location, each) for each in files]
+        with _reporting_unreadable():
+            files = [keeping_authorities(location, each) for each in files]
     files += _settings(location, password, client_password)
     is_renewal = keep_ca and paths.is_dir(location / "clients") and not _describes_clients()
     if is_renewal:
@@ -429,6 +430,15 @@ def _describes_clients() -> bool:
     return any(each is not click.core.ParameterSource.DEFAULT for each in sources)
 
 
+@contextmanager
+def _reporting_unreadable() -> Iterator[None]:
+    """Raise ConfigError for a file that cannot be read, because replacing it could lose edits."""
+    try:
+        yield
+    except OSError as error:
+        raise ConfigError("", f"Cannot read {error.filename}: {error.strerror}") from None
+
+
 def _unless_completed(
     directory: "Path", files: "list[GeneratedFile]", remedy: str
 ) -> "list[GeneratedFile]":
@@ -439,8 +449,8 @@ def _unless_completed(
     for file in files:
         path = directory / file.name
         text = ""
-        with suppress(TextError):
-            text = read_text(path)
+        with _reporting_unreadable(), suppress(TextError):
+            text = decode(path.read_bytes()) if paths.is_file(path) else ""
         if "mechanism" in text.lower() and Login().password not in text:
             click.echo(f"Kept {path}, which has a password. {remedy}", err=True)
         else:

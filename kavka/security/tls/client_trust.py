@@ -31,9 +31,12 @@ def add_authorities(path: Path, authorities: Iterable[bytes]) -> None:
 
 
 def keeping_authorities(directory: Path, file: GeneratedFile) -> GeneratedFile:
-    """Return a generated file. A trust store gets the CAs of its namesake in ``directory``."""
+    """Return a generated file. A trust store gets the CAs of its namesake in ``directory``.
+
+    Raises OSError.
+    """
     if file.name in TRUST_FILES:
-        with suppress(OSError, KeyStoreError):  # there is nothing to keep
+        with suppress(FileNotFoundError, KeyStoreError):  # there is nothing to keep
             earlier = read_trusted((directory / file.name).read_bytes(), PUBLIC_TRUST_PASSWORD)
             return file._replace(data=_with_authorities(file.data, earlier))
     return file

@@ -10,7 +10,7 @@ import pytest
 from kavka.cli.commands import serve
 from kavka.cli.machine.rehearsal import rehearse
 from kavka.cli.main import execute
-from kavka.config import file_adoption, images, jaas, load, volumes
+from kavka.config import file_adoption, image_files, images, jaas, load, volumes
 from kavka.config.option import ConfigError
 from kavka.storage.directories import meta
 from tests.support.broker_process import free_port
@@ -83,6 +83,46 @@ def test_a_failed_volume_with_an_unused_file_does_not_stop_the_start(container, 
     make_unreadable(container.base, monkeypatch)
     config = container.start(AUTHORIZER, file=container.root / "shared.properties")
     assert config.value("authorizer.class.name")
+
+
+def test_a_failed_volume_does_not_move_the_broker_to_the_files_directory(container, monkeypatch):
+    container.add_data()
+    container.mount(container.root / "other")
+    make_unreadable(container.own, monkeypatch)
+    with pytest.raises(ConfigError, match=f"Cannot read {container.own}/.*: Input/output error"):
+        container.start(f"log.dirs={container.root / 'other'}")
+
+
+def test_a_failed_disk_of_two_does_not_stop_the_start(container, monkeypatch):
+    other = container.root / "other"
+    container.add_data(other)
+    make_unreadable(container.own, monkeypatch)
+    config = container.start(AUTHORIZER, KAVKA_CFG_LOG_DIRS=f"{other},{container.own}")
+    assert config.value("authorizer.class.name")
+    file_adoption.record(config.log_dirs, container.adopted)
+    assert "authorizer" in (other / file_adoption.RECORD_FILE).read_text()
+
+
+@pytest.mark.parametrize("mistake", [f"{AUTHORIZER}s", r"a=\u1"])
+def test_a_setting_that_may_have_applied_is_not_left_out(container, monkeypatch, mistake):
+    container.add_data()
+    container.start(AUTHORIZER)
+    file_adoption.record([str(container.own)], container.adopted)
+    make_unreadable(container.own / file_adoption.RECORD_FILE, monkeypatch)
+    with pytest.raises(ConfigError):
+        container.start(mistake)
+
+
+def test_a_parent_that_hides_a_settings_file_is_named(container, monkeypatch):
+    def access(path, mode):
+        is_below = private in Path(path).parents
+        return not is_below and not (Path(path) == private and mode == os.X_OK)
+
+    private = container.root / "private"
+    monkeypatch.setattr(images, "MOUNTED_FILES", (str(private / "config/server.properties"),))
+    monkeypatch.setattr(os, "access", access)  # root can enter any directory
+    warnings = image_files.unread_settings(container.environment(), None)
+    assert f"cannot enter {private}, so a settings file" in "".join(warnings)
 
 
 def test_variables_override_the_base_file(container):

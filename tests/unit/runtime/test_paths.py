@@ -1,5 +1,6 @@
 """An unreadable path does not pass for a missing one."""
 
+import builtins
 import errno
 import os
 import re
@@ -104,6 +105,26 @@ def test_an_unreadable_authority_is_not_replaced(tmp_path, monkeypatch):
     assert (tmp_path / "ca-key").read_text() == "mine"
     assert result.returncode == 1
     assert "Input/output error" in result.stderr
+
+
+@pytest.mark.parametrize("name", ["ca.crt", "clients/java-9093.properties"])
+def test_an_unreadable_file_with_the_users_edits_is_not_replaced(tmp_path, monkeypatch, name):
+    def failing(function):
+        def call(path, *arguments, **options):
+            if path == tmp_path / name:
+                raise OSError(errno.EIO, "Input/output error", str(path))
+            return function(path, *arguments, **options)
+
+        return call
+
+    generate = "certs", "generate", "--dir", str(tmp_path)
+    assert run(*generate).returncode == 0
+    before = (tmp_path / name).stat().st_ino
+    monkeypatch.setattr(builtins, "open", failing(open))
+    monkeypatch.setattr(Path, "read_bytes", failing(Path.read_bytes))
+    result = run(*generate, "--keep-ca", "--overwrite", "--user", "alice")
+    assert (tmp_path / name).stat().st_ino == before
+    assert f"Cannot read {tmp_path / name}: Input/output error" in result.stderr
 
 
 def test_unreadable_data_of_a_zookeeper_does_not_pass_for_none(tmp_path, monkeypatch):
