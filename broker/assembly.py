@@ -222,8 +222,9 @@ class Assembly:
         return logs, known_id
 
     async def _open_store(self, logs: LogManager) -> MetadataStore:
+        directory = store_directory(self.config, logs, self.world.disk)
         opening: asyncio.Future[MetadataStore] = asyncio.ensure_future(
-            self.world.open_store(self.config, store_directory(self.config, logs), self.clock)
+            self.world.open_store(self.config, directory, self.clock)
         )
         self._teardown.push_async_callback(_close_store, opening)
         # A local store must finish opening to be closed. The wait for ZooKeeper can be cancelled.

@@ -331,7 +331,7 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
     pem = environment.get("KAFKA_TLS_TYPE", "JKS").upper() == "PEM"
     extension = "pem" if pem else "jks"
     candidates = (os.path.join(each, f"kafka.keystore.{extension}") for each in CERTS_DIRS)
-    key_store = next(filter(os.path.isfile, candidates), None)
+    key_store = next(filter(has_file, candidates), None)
     if key_store is None:
         return []
     directory = os.path.dirname(key_store)

@@ -1,11 +1,8 @@
-"""Lookups of the files that decide with which settings and data a broker starts.
+"""The lookup of the files that decide with which settings and data a container starts.
 
 If a failed volume passed for an empty one, the broker could start without its authentication, or
-create new data that hides the real data for good.
+move to another data directory for good.
 """
-
-import os
-from collections.abc import Iterable
 
 from kavka.config.option import ConfigError
 from kavka.runtime import paths
@@ -22,18 +19,3 @@ def has_file(path: str) -> bool:
         return False
     except OSError as error:
         raise ConfigError("", f"Cannot read {path}: {error.strerror}") from None
-
-
-def directories_with(name: str, directories: Iterable[str]) -> list[str]:
-    """Return the directories that have a file. Raises ConfigError if only an unreadable one may."""
-    found = []
-    failure = None
-    for each in directories:
-        try:
-            if has_file(os.path.join(each, name)):
-                found.append(each)
-        except ConfigError as error:
-            failure = error
-    if failure is not None and not found:
-        raise failure
-    return found

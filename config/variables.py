@@ -74,10 +74,9 @@ def defaults(
     therefore kept only if the default listeners are in use and ``localhost`` is true.
     """
     found = {setting.key: setting for setting in settings(environment, _DEFAULT_PREFIX)}
-    has_log_dirs = "log.dirs" in explicit and explicit["log.dirs"].value.strip() != ""
     if "log.dir" in explicit:
         found.pop("log.dirs", None)
-    elif not has_log_dirs and (directory := volumes.default_directory(environment)):
+    elif "log.dirs" not in explicit and (directory := volumes.default_directory(environment)):
         found["log.dirs"] = found["log.dirs"]._replace(value=directory)
     has_profile = "profile" in explicit and explicit["profile"].value.strip() != "default"
     if has_profile or any(name in explicit for name in _ADDRESS_SETTINGS):

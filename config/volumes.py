@@ -8,7 +8,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from kavka.config.lookups import directories_with, has_file
+from kavka.config.lookups import has_file
+from kavka.runtime import paths
 
 MOUNT_TABLE = "/proc/self/mountinfo"
 DEFAULT_VARIABLE: Final = "KAVKA_DEFAULT_LOG_DIRS"
@@ -140,7 +141,7 @@ def has_data(directory: str) -> bool:
 
 
 def has_visible_data(directory: str) -> bool:
-    """Return what :func:`has_data` does, but False for a failed volume. For warnings only."""
+    """Return what :func:`has_data` does, but False for a failed volume."""
     return any(os.access(os.path.join(directory, name), os.F_OK) for name in _DATA_FILES)
 
 
@@ -153,11 +154,19 @@ def store_directories(log_dirs: Sequence[str], suffix: str = "") -> list[str]:
 def directory_for_store(log_dirs: Sequence[str]) -> str:
     """Return the directory in which to open or create a standalone broker's metadata.
 
-    Raises ConfigError if only an unreadable directory may have the file. A new one would hide it
-    when its disk returns.
+    Raises OSError if only an unreadable directory may have the file. A new one would hide it when
+    its disk returns.
     """
-    found = directories_with(STORE_FILE, log_dirs)
-    return found[0] if found else main_directory(log_dirs)
+    failure = None
+    for each in log_dirs:
+        try:
+            if paths.exists(os.path.join(each, STORE_FILE)):
+                return each
+        except OSError as error:
+            failure = error
+    if failure is not None:
+        raise failure
+    return main_directory(log_dirs)
 
 
 def main_directory(log_dirs: Sequence[str]) -> str:

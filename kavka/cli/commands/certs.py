@@ -152,8 +152,9 @@ def generate(
         )
     files += _stores(maker, authority, names, client_name, password, client_password)
     if keep_ca:
-        with _reporting_unreadable():
-            files = [keeping_authorities(location, each) for each in files]
+        for at, file in enumerate(files):
+            with _reporting_unreadable(location / file.name):
+                files[at] = keeping_authorities(location, file)
     files += _settings(location, password, client_password)
     is_renewal = keep_ca and paths.is_dir(location / "clients") and not _describes_clients()
     if is_renewal:
@@ -431,12 +432,12 @@ def _describes_clients() -> bool:
 
 
 @contextmanager
-def _reporting_unreadable() -> Iterator[None]:
+def _reporting_unreadable(path: "Path") -> Iterator[None]:
     """Raise ConfigError for a file that cannot be read, because replacing it could lose edits."""
     try:
         yield
     except OSError as error:
-        raise ConfigError("", f"Cannot read {error.filename}: {error.strerror}") from None
+        raise ConfigError("", f"Cannot read {path}: {error.strerror}") from None
 
 
 def _unless_completed(
@@ -449,7 +450,7 @@ def _unless_completed(
     for file in files:
         path = directory / file.name
         text = ""
-        with _reporting_unreadable(), suppress(TextError):
+        with _reporting_unreadable(path), suppress(TextError):
             text = decode(path.read_bytes()) if paths.is_file(path) else ""
         if "mechanism" in text.lower() and Login().password not in text:
             click.echo(f"Kept {path}, which has a password. {remedy}", err=True)

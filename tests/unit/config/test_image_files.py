@@ -78,6 +78,13 @@ def test_a_settings_file_on_a_failed_volume_stops_the_start(container, monkeypat
         container.start(AUTHORIZER, file=file)
 
 
+def test_a_key_store_on_a_failed_volume_stops_the_start(container, monkeypatch):
+    # Without it, the broker would not require the clients' certificates.
+    make_unreadable(container.root / "kafka.keystore.jks", monkeypatch)
+    with pytest.raises(ConfigError, match=r"kafka\.keystore\.jks: Input/output error"):
+        container.start()
+
+
 def test_a_failed_volume_with_an_unused_file_does_not_stop_the_start(container, monkeypatch):
     make_unreadable(container.root / "unread.properties", monkeypatch)
     make_unreadable(container.base, monkeypatch)
@@ -97,8 +104,12 @@ def test_a_failed_disk_of_two_does_not_stop_the_start(container, monkeypatch):
     other = container.root / "other"
     container.add_data(other)
     make_unreadable(container.own, monkeypatch)
-    config = container.start(AUTHORIZER, KAVKA_CFG_LOG_DIRS=f"{other},{container.own}")
+    directories = f"{other},{container.own}"
+    config = container.start(
+        AUTHORIZER, "zookeeper.connect=zk:2181", KAVKA_CFG_LOG_DIRS=directories
+    )
     assert config.value("authorizer.class.name")
+    assert config.embedded
     file_adoption.record(config.log_dirs, container.adopted)
     assert "authorizer" in (other / file_adoption.RECORD_FILE).read_text()
 

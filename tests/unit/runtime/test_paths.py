@@ -112,7 +112,7 @@ def test_an_unreadable_file_with_the_users_edits_is_not_replaced(tmp_path, monke
     def failing(function):
         def call(path, *arguments, **options):
             if path == tmp_path / name:
-                raise OSError(errno.EIO, "Input/output error", str(path))
+                raise OSError(errno.EIO, "Input/output error")  # a failed read names no file
             return function(path, *arguments, **options)
 
         return call
