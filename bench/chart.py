@@ -25,7 +25,7 @@ FOOTNOTES: Final = (
     "Kafka parses every record. Here, Kavka does so only for full validation and compacted topics.",
     "Flat out, the clients compete with the broker for two cores. "
     "A lead of less than 1.5× can reverse in another run.",
-    "Kafka fell behind librdkafka in both rows with 100 partitions. bench/RESULTS.md has the method.",
+    "Kafka fell behind librdkafka with 100 partitions. bench/RESULTS.md has the method.",
 )
 FOOTNOTE_HEIGHT: Final = 18
 
