@@ -211,10 +211,11 @@ class Folder:
     def clear(self) -> None:
         """Delete the contents of the instance's directory, including the brokers' data. *Blocks.*
 
-        Only ``instance.json``, the supervisor's files and a volume's ``lost+found`` are kept.
+        Only ``instance.json``, the supervisor's files and a volume's ``lost+found`` are kept. So
+        are temporary files, through which another thread or process may be replacing those.
         """
         for each in self.path.iterdir():
-            if each.name in (_FILE, *_SUPERVISOR_FILES, _LOST_AND_FOUND):
+            if each.name in (_FILE, *_SUPERVISOR_FILES, _LOST_AND_FOUND) or is_temporary(each.name):
                 continue
             if paths.is_dir(each) and not paths.is_symlink(each):
                 shutil.rmtree(each)
@@ -241,7 +242,8 @@ class Folder:
             self._remove(known=False)
 
     def _remove(self, *, known: bool) -> None:
-        for name in _SUPERVISOR_FILES:
+        names = [each.name for each in paths.matching(self.path, ".*")]
+        for name in (*_SUPERVISOR_FILES, *filter(is_temporary, names)):
             (self.path / name).unlink(missing_ok=True)
         if known:
             return
