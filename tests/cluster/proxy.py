@@ -38,7 +38,7 @@ class Proxies:
             for writer in list(self._writers[broker_id]):
                 writer.transport.abort()
 
-        self._loop.call_soon_threadsafe(abort)
+        self._apply(abort)
 
     def block(self, broker_id: int) -> None:
         """Abort all connections to a broker and reject new ones."""
@@ -51,15 +51,25 @@ class Proxies:
 
     def stall(self) -> None:
         """Hold back the data of all connections, in both directions."""
-        self._loop.call_soon_threadsafe(self._is_flowing.clear)
+        self._apply(self._is_flowing.clear)
 
     def resume(self) -> None:
         """Pass the data on again."""
-        self._loop.call_soon_threadsafe(self._is_flowing.set)
+        self._apply(self._is_flowing.set)
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10)
+
+    def _apply(self, change: Callable[[], None]) -> None:
+        """Make a change on the proxies' thread, and wait so that no later data overtakes it."""
+        if threading.current_thread() is self._thread:  # in on_data
+            change()
+            return
+        is_applied = threading.Event()
+        self._loop.call_soon_threadsafe(change)
+        self._loop.call_soon_threadsafe(is_applied.set)
+        assert is_applied.wait(60)
 
     def _run(self) -> None:
         asyncio.set_event_loop(self._loop)

@@ -8,6 +8,7 @@ import re
 import select
 import signal
 import socket
+import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -168,6 +169,15 @@ def running_broker(
     finally:
         if broker.process is not None:
             assert broker.stop() == 0, broker.log()
+
+
+def freeze(process: subprocess.Popen[bytes]) -> None:
+    """Send SIGSTOP, and wait until all threads have stopped.
+
+    A JVM's other threads serve requests until the one that got the signal is scheduled.
+    """
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
 
 def wait_for[T](what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:

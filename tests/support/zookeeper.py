@@ -17,7 +17,7 @@ import pytest
 
 from kavka.management.instances.zookeeper import ZooKeeperMissing, java_command
 from tests.java import NO_VERIFICATION
-from tests.support.broker_process import TIMEOUT_FACTOR, free_port, wait_for
+from tests.support.broker_process import TIMEOUT_FACTOR, free_port, freeze, wait_for
 from tests.support.prerequisites import unavailable
 
 _CONFIG = """\
@@ -127,7 +127,7 @@ class ZooKeeper:
 
     def pause(self) -> None:
         assert self.process is not None
-        self.process.send_signal(signal.SIGSTOP)
+        freeze(self.process)
 
     def resume(self) -> None:
         assert self.process is not None
