@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from kavka.config.volumes import STORE_FILE
+from kavka.runtime import paths
 from kavka.runtime.clock import Clock, SystemClock
 from kavka.runtime.platform import new_event_loop
 from kavka.runtime.thread_pool import ThreadPool, ThreadPoolFactory
@@ -45,10 +46,9 @@ async def open_store(config: "BrokerConfig", directory: str, clock: Clock) -> "M
     from pathlib import Path  # a standalone broker does not need these imports
 
     from kavka.broker.cluster import zookeeper
-    from kavka.runtime import paths
 
     store = await zookeeper.open_store(config)
-    if paths.exists(Path(path)):
+    if paths.exists(path):
         from kavka.broker.cluster.standalone_migration import migrate_metadata
 
         try:

@@ -4,7 +4,6 @@ import asyncio
 import os
 import re
 import socket
-from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Final, NoReturn
 
@@ -35,7 +34,7 @@ _SCRAM_FORM: Final = "--add-scram must have the form SCRAM-SHA-256=[name=NAME,pa
 def _own_file(path: str) -> str | None:
     """Return ``path``, or None if it is a file that only Kafka's images would generate."""
     is_generated = os.path.abspath(path) in _GENERATED_FILES
-    return None if is_generated and not paths.exists(Path(path)) else path
+    return None if is_generated and not paths.exists(path) else path
 
 
 @click.command()
