@@ -52,6 +52,7 @@ def served(broker: TlsBroker) -> str:
 def accepted(console: Browser, authority: Path, *, names: bool = True) -> bool:
     """Return whether a browser that trusts ``authority`` accepts the console's certificate."""
     context = ssl.create_default_context(cafile=str(authority))
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # browsers accept what openssl makes by default
     context.check_hostname = names
     try:
         return Browser(console.url.geturl(), context).get("/livez").status == 200
