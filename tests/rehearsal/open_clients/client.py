@@ -33,7 +33,7 @@ class Client:
         self.errors: list[str] = []  # likewise
         self._log = directory / f"{self.name}.log"
         self._log.touch()
-        self._log_size = 0  # at the last resume()
+        self._log_size = 0  # at the launch, or after the last round without an error
         self._is_paused = False
         self._busy = threading.Lock()
         self._stopping = threading.Event()
@@ -43,6 +43,7 @@ class Client:
         program = [sys.executable, "-P", driver.__file__, self.library]
         if self.library == "java":
             program = java.own_command("OpenClients")
+        self._log_size = self._log.stat().st_size
         with self._log.open("a") as log:
             self.process = subprocess.Popen(
                 [*program, self.role, *connection],
@@ -58,7 +59,6 @@ class Client:
     def resume(self) -> None:
         self.successes = 0
         self.errors = []
-        self._log_size = self._log.stat().st_size
         self._is_paused = False
 
     @property
@@ -112,6 +112,7 @@ class Client:
                         is_open = True
                     if not self._is_paused:
                         pause = self.work()
+                        self._log_size = self._log.stat().st_size
             except ClientError as error:
                 self.errors.append(str(error))
         with contextlib.suppress(ClientError):
