@@ -86,6 +86,13 @@ ALLOWED = [
         "librdkafka-admin fails: .*waiting for controller",
         "reference/operations.md#running-clients",
     ),
+    # It can read the metadata while its controller restarts, and then keeps that for five minutes.
+    Allowed(
+        ".*",
+        "open-clients",
+        "kafka-python-admin fails: .*UnknownBrokerIdError",
+        "reference/operations.md#running-clients",
+    ),
     Allowed("repair-damage", "damaged-file", "Found damaged", "operations.md#damaged-files"),
 ]
 

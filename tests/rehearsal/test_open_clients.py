@@ -2,10 +2,12 @@
 
 import re
 import threading
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import kafka
 import pytest
+from kafka.errors import KafkaError, UnknownBrokerIdError
 
 from tests.rehearsal.open_clients import losses
 from tests.rehearsal.open_clients.driver import AIOKAFKA_SESSION_ENV, DROPPED_REQUEST
@@ -130,3 +132,39 @@ def test_kafka_python_never_repeats_a_commit_after_an_outage(broker, caplog) -> 
     wait_for("the timeout", lambda: "CompleteAbort" in cli.kavka(broker, line).stdout)
     assert commit.is_alive()
     producer.close(timeout=0)
+
+
+def creation_error(admin: kafka.KafkaAdminClient) -> type[KafkaError] | None:
+    topic = {"events": {"num_partitions": 1, "replication_factor": 1}}
+    try:
+        admin.create_topics(topic, validate_only=True)
+    except KafkaError as error:
+        return type(error)
+    return None
+
+
+@pytest.mark.long
+@pytest.mark.java
+@pytest.mark.parametrize("is_kafka", [False, True], ids=["kavka", "kafka"])
+def test_kafka_pythons_admin_misses_the_return_of_its_controller(is_kafka, tmp_path: Path) -> None:
+    def new_admin() -> kafka.KafkaAdminClient:
+        admin = kafka.KafkaAdminClient(bootstrap_servers=first.bootstrap)
+        return cleanup.enter_context(closing(admin))
+
+    def admin_of_the_second() -> kafka.KafkaAdminClient | None:
+        admin = new_admin()  # Kafka names a random broker as the controller
+        return admin if creation_error(admin) is None and admin._controller_id == 2 else None
+
+    with ExitStack() as cleanup:
+        brokers = losses.Brokers(tmp_path, cleanup, is_kafka=is_kafka, is_cluster=True)
+        first, second = brokers.broker, brokers.add_broker(2)
+        if not is_kafka:
+            first.stop()
+            first.start()
+        admin = wait_for("the second broker as the controller", admin_of_the_second)
+        second.stop()
+        wait_for("metadata without it", lambda: creation_error(admin) is UnknownBrokerIdError)
+        second.start()
+        wait_for("its return", lambda: len(admin.describe_cluster()["brokers"]) == 2)
+        assert creation_error(admin) is UnknownBrokerIdError
+        assert creation_error(new_admin()) is None

@@ -35,14 +35,13 @@ SETTINGS = {
 }
 
 
-class Stage:
-    """One broker, which holds the internal topics, and a fleet that has begun to work."""
+class Brokers:
+    """One broker of Kavka or Kafka, which others can join."""
 
     def __init__(
         self, directory: Path, cleanup: contextlib.ExitStack, *, is_kafka: bool, is_cluster: bool
     ) -> None:
         self.directory = directory
-        self.findings: list[str] = []
         self._cleanup = cleanup
         self.is_kafka = is_kafka
         self._settings = dict(SETTINGS)
@@ -52,11 +51,6 @@ class Stage:
             self.zookeeper.start()
             self._settings["zookeeper.connect"] = self.zookeeper.address
         self.broker = self.add_broker(1)
-        self.create_topic()
-        self.configure_groups()
-        self.fleet = Fleet(directory, lambda: [self.broker.bootstrap], self.findings.append)
-        cleanup.callback(self.fleet.stop)
-        self.work()
 
     def add_broker(self, number: int) -> BrokerProcess | KafkaNode:
         path = self.directory / f"broker-{number}"
@@ -74,6 +68,21 @@ class Stage:
             }
         self._cleanup.callback(node.kill)
         return node.start()
+
+
+class Stage(Brokers):
+    """One broker, which holds the internal topics, and a fleet that has begun to work."""
+
+    def __init__(
+        self, directory: Path, cleanup: contextlib.ExitStack, *, is_kafka: bool, is_cluster: bool
+    ) -> None:
+        super().__init__(directory, cleanup, is_kafka=is_kafka, is_cluster=is_cluster)
+        self.findings: list[str] = []
+        self.create_topic()
+        self.configure_groups()
+        self.fleet = Fleet(directory, lambda: [self.broker.bootstrap], self.findings.append)
+        cleanup.callback(self.fleet.stop)
+        self.work()
 
     def kavka(self, line: str) -> str:
         return output_of(cli.kavka(self.broker, line))
