@@ -63,11 +63,10 @@ class Proxies:
 
     def _apply(self, change: Callable[[], None]) -> None:
         """Make a change on the proxies' thread, and wait so that no later data overtakes it."""
-        if threading.current_thread() is self._thread:  # in on_data
-            change()
+        self._loop.call_soon_threadsafe(change)
+        if threading.current_thread() is self._thread:  # in on_data, whose data still passes
             return
         is_applied = threading.Event()
-        self._loop.call_soon_threadsafe(change)
         self._loop.call_soon_threadsafe(is_applied.set)
         assert is_applied.wait(60)
 
