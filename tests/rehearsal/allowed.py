@@ -86,7 +86,7 @@ ALLOWED = [
         "librdkafka-admin fails: .*waiting for controller",
         "reference/operations.md#running-clients",
     ),
-    # It can read the metadata while its controller restarts, and then keeps that for five minutes.
+    # It keeps the id of a controller that is missing from its metadata.
     Allowed(
         ".*",
         "open-clients",

@@ -9,6 +9,7 @@ import kafka
 import pytest
 from kafka.errors import KafkaError, UnknownBrokerIdError
 
+from tests.cluster.metadata import read_metadata
 from tests.rehearsal.open_clients import losses
 from tests.rehearsal.open_clients.driver import AIOKAFKA_SESSION_ENV, DROPPED_REQUEST
 from tests.rehearsal.rehearsal import Plan, rehearse
@@ -147,13 +148,17 @@ def creation_error(admin: kafka.KafkaAdminClient) -> type[KafkaError] | None:
 @pytest.mark.java
 @pytest.mark.parametrize("is_kafka", [False, True], ids=["kavka", "kafka"])
 def test_kafka_pythons_admin_misses_the_return_of_its_controller(is_kafka, tmp_path: Path) -> None:
-    def new_admin() -> kafka.KafkaAdminClient:
-        admin = kafka.KafkaAdminClient(bootstrap_servers=first.bootstrap)
-        return cleanup.enter_context(closing(admin))
-
     def admin_of_the_second() -> kafka.KafkaAdminClient | None:
-        admin = new_admin()  # Kafka names a random broker as the controller
-        return admin if creation_error(admin) is None and admin._controller_id == 2 else None
+        admin = kafka.KafkaAdminClient(bootstrap_servers=first.bootstrap)
+        if creation_error(admin) is None and admin._controller_id == 2:
+            return cleanup.enter_context(closing(admin))
+        admin.close()  # Kafka names a random broker as the controller
+        return None
+
+    def error_after_refresh() -> type[KafkaError] | None:
+        refresh = admin._manager.cluster.request_update()
+        wait_for("a refresh", lambda: refresh.is_done)
+        return creation_error(admin)
 
     with ExitStack() as cleanup:
         brokers = losses.Brokers(tmp_path, cleanup, is_kafka=is_kafka, is_cluster=True)
@@ -164,7 +169,8 @@ def test_kafka_pythons_admin_misses_the_return_of_its_controller(is_kafka, tmp_p
         admin = wait_for("the second broker as the controller", admin_of_the_second)
         second.stop()
         wait_for("metadata without it", lambda: creation_error(admin) is UnknownBrokerIdError)
+        assert error_after_refresh() is UnknownBrokerIdError
         second.start()
-        wait_for("its return", lambda: len(admin.describe_cluster()["brokers"]) == 2)
+        wait_for("its return", lambda: len(read_metadata(first.port).brokers) == 2)
         assert creation_error(admin) is UnknownBrokerIdError
-        assert creation_error(new_admin()) is None
+        wait_for("success after a refresh", lambda: error_after_refresh() is None)

@@ -253,7 +253,7 @@ def wrong_zookeeper(stage: Stage) -> None:
     stage.move_topic([1, 2])
     stage.fleet.stop()  # running clients would not learn of that broker for five minutes
     stage.work()
-    # A change that this broker counted after the backup would put its disk ahead of ZooKeeper too.
+    # If it raised its change count after the backup, the healthy broker could not start either.
     os.kill(stage.broker.pid, signal.SIGSTOP)
     saved = stage.zookeeper.back_up()
     stage.broker.kill()
