@@ -17,7 +17,7 @@ from kavka.client.copy.restore import Choice
 from kavka.client.copy.store import Store
 from tests.copying.helpers import backup, copy, create, producer, read, restorable, send
 from tests.manual.blocks import ROOT, blocks
-from tests.support.broker_process import BrokerProcess, wait_for
+from tests.support.broker_process import BrokerProcess, freeze, wait_for
 from tests.support.prerequisites import needs_programs
 
 pytestmark = needs_programs("rclone")
@@ -36,10 +36,9 @@ def pauses(directory: Path) -> Iterator[None]:
         with subprocess.Popen(shlex.split(command), cwd=directory, env=environment) as process:
             try:
                 while True:
-                    os.kill(process.pid, signal.SIGSTOP)
-                    state = os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+                    is_frozen = freeze(process)
                     yield
-                    if state.si_code != os.CLD_STOPPED:
+                    if not is_frozen:
                         break
                     os.kill(process.pid, signal.SIGCONT)
                     time.sleep(0.0002)

@@ -171,13 +171,14 @@ def running_broker(
             assert broker.stop() == 0, broker.log()
 
 
-def freeze(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGSTOP, and wait until all threads have stopped.
+def freeze(process: subprocess.Popen[bytes]) -> bool:
+    """Send SIGSTOP, and wait until all threads have stopped. Return False if the process has ended.
 
     A JVM's other threads serve requests until the one that got the signal is scheduled.
     """
-    process.send_signal(signal.SIGSTOP)
-    os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    os.kill(process.pid, signal.SIGSTOP)  # send_signal() would reap a process that has ended
+    state = os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+    return state.si_code == os.CLD_STOPPED
 
 
 def wait_for[T](what: str, condition: Callable[[], T], timeout: float = 30.0) -> T:

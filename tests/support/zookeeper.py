@@ -127,7 +127,7 @@ class ZooKeeper:
 
     def pause(self) -> None:
         assert self.process is not None
-        freeze(self.process)
+        assert freeze(self.process)
 
     def resume(self) -> None:
         assert self.process is not None
