@@ -20,3 +20,11 @@ def test_an_interrupted_write_does_not_keep_the_directory(tmp_path):
     folder.clear()
     folder.delete_record()
     assert not folder.path.exists()
+
+
+def test_a_directory_with_a_temporary_files_name_is_deleted(tmp_path):
+    folder = Home(tmp_path).folder("shop")
+    (folder.path / ".kavka-0123456789ab.part").mkdir(parents=True)
+    folder.clear()
+    folder.delete_record()
+    assert not folder.path.exists()

@@ -215,11 +215,11 @@ class Folder:
         are temporary files, through which another thread or process may be replacing those.
         """
         for each in self.path.iterdir():
-            if each.name in (_FILE, *_SUPERVISOR_FILES, _LOST_AND_FOUND) or is_temporary(each.name):
+            if each.name in (_FILE, *_SUPERVISOR_FILES, _LOST_AND_FOUND):
                 continue
             if paths.is_dir(each) and not paths.is_symlink(each):
                 shutil.rmtree(each)
-            else:
+            elif not is_temporary(each.name):
                 each.unlink()
 
     def clean_up_on_exit(self) -> bool:
