@@ -3,6 +3,7 @@
 Each of Kafka's images keeps its data at a path of its own, and Compose files mount a volume there.
 """
 
+import errno
 import os
 import re
 from collections.abc import Mapping, Sequence
@@ -120,7 +121,7 @@ def _volume_warnings(point: str, log_dirs: Sequence[str]) -> list[str]:
     from pathlib import Path  # slow to import, and only containers get here
 
     if used := [Path(each) for each in log_dirs if Path(each).is_relative_to(point)]:
-        existing = next(each for each in (used[0], *used[0].parents) if os.access(each, os.F_OK))
+        existing = Path(_nearest_existing(str(used[0])))
         if os.access(existing, os.W_OK):
             return []
         owner = existing.stat().st_uid
@@ -154,8 +155,8 @@ def store_directories(log_dirs: Sequence[str], suffix: str = "") -> list[str]:
 def directory_for_store(log_dirs: Sequence[str]) -> str:
     """Return the directory in which to open or create a standalone broker's metadata.
 
-    Raises OSError if only an unreadable directory may have the file. A new one would hide it when
-    its disk returns.
+    Raises OSError if only an unreadable directory may have the file, or a disk that is covered
+    with a read-only placeholder. A new file would hide it when that disk returns.
     """
     failure = None
     for each in log_dirs:
@@ -166,6 +167,11 @@ def directory_for_store(log_dirs: Sequence[str]) -> str:
             failure = error
     if failure is not None:
         raise failure
+    if any(map(has_visible_data, log_dirs)):  # otherwise no broker has created the file yet
+        for each in log_dirs:
+            if not os.access(_nearest_existing(each), os.W_OK):
+                reason = f"it is not writable, and no other directory has {STORE_FILE}"
+                raise OSError(errno.EROFS, reason, each)
     return main_directory(log_dirs)
 
 
@@ -180,6 +186,14 @@ def main_directory(log_dirs: Sequence[str]) -> str:
 def is_uploaded(value: str) -> bool:
     """Return whether a setting's value is the path of an uploaded, passwordless PEM store."""
     return re.fullmatch(r".*/tls-\w+\.(key|trust)store\.pem", value) is not None
+
+
+def _nearest_existing(path: str) -> str:
+    """Return ``path`` if it exists, or else the directory in which its creation would begin."""
+    path = os.path.abspath(path)
+    while not os.access(path, os.F_OK) and path != os.path.dirname(path):
+        path = os.path.dirname(path)
+    return path
 
 
 def _kafka_mount_point(mounts: Mapping[str, str], environment: Mapping[str, str]) -> str | None:
