@@ -121,6 +121,8 @@ def test_a_standalone_broker_keeps_what_it_acknowledges_after_a_failure(broker, 
     writer.finish()
     with pool_exhausted(volume):
         writer.send_until_offline(broker)
+        # It exits by itself. A SIGTERM in its last moments would replace the exit status.
+        wait_for("the broker's exit", lambda: broker.process.poll() is not None)
         assert broker.stop() == 1
     make_writable(volume)
     broker.start()
