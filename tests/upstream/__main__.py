@@ -64,13 +64,9 @@ class _Results:
         outcome = failure.partition("\n")[0][:200] or "passed"
         print(f"{test} ({time.monotonic() - started:.0f} s): {outcome}\n", end="", flush=True)
 
-    def open(self, tests: Sequence[str], listed: Mapping[str, Listed]) -> list[str]:
-        """Return the tests that have no result yet, or an unexpected one."""
-        return [
-            test
-            for test in tests
-            if test not in self.failures or surprise(self.failures[test], listed.get(test))
-        ]
+    def unexpected(self, tests: Sequence[str], listed: Mapping[str, Listed]) -> list[str]:
+        """Return the tests whose result is not the expected one."""
+        return [test for test in tests if surprise(self.failures[test], listed.get(test))]
 
 
 def _run(arguments: argparse.Namespace) -> int:
@@ -82,16 +78,14 @@ def _run(arguments: argparse.Namespace) -> int:
         selected = [test for test in jvm.tests if re.search(arguments.pattern, test)]
         if not selected:
             sys.exit(f"no test matches {arguments.pattern!r}")
-        parallel = [
-            test
-            for test in selected
-            if test not in results.failures and not _STATIC_STATE.search(test)
-        ]
+        new = [test for test in selected if test not in results.failures]
+        parallel = [test for test in new if not _STATIC_STATE.search(test)]
         with ThreadPoolExecutor(arguments.jobs) as pool:
             list(pool.map(lambda test: results.run(jvm, test), parallel))
-        alone = results.open(selected, listed)
-        repeated = [test for test in alone if test in results.failures]
-        for test in alone:
+        for test in filter(_STATIC_STATE.search, new):
+            results.run(jvm, test)
+        repeated = results.unexpected(selected, listed)
+        for test in repeated:
             results.run(jvm, test)
 
     failures = {test: results.failures[test] for test in selected}
