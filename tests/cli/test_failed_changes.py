@@ -63,7 +63,7 @@ def test_groups_that_were_reset_are_named(
             raise KafkaError(ErrorCode.NON_EMPTY_GROUP, "A member joined after the plan was made")
         return await reset(cluster, group, moves, share=share)
 
-    monkeypatch.setattr(offset_resets, "reset_offsets", fail_for_b)
+    monkeypatch.setattr("kavka.cli.commands.group_offsets.reset_offsets", fail_for_b)
     kavka(broker, f"topics create {topic} -p 1").check_returncode()
     done = kavka(broker, f"groups reset-offsets a b -t {topic} --to-earliest --execute")
     assert done.returncode == 1

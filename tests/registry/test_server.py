@@ -311,7 +311,7 @@ def test_the_console_joins_a_running_registry_once_its_port_is_free(tmp_path):
 )
 def test_the_flag_chooses_the_address(monkeypatch, arguments, address):
     configs = []
-    monkeypatch.setattr("kavka.broker.server.run", configs.append)
+    monkeypatch.setattr("kavka.cli.commands.serve.run", configs.append)
     monkeypatch.setattr("gc.disable", lambda: None)
     CliRunner().invoke(serve, ["--schema-registry", *arguments], catch_exceptions=False)
     assert configs[0].get_str(SETTING) == address

@@ -131,7 +131,7 @@ def test_usage_errors(line: str, said: str) -> None:
 
 def test_data_dir_overrides_the_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     started = []
-    monkeypatch.setattr("kavka.broker.server.run", started.append)
+    monkeypatch.setattr("kavka.cli.commands.serve.run", started.append)
     monkeypatch.setattr("gc.disable", lambda: None)
     monkeypatch.setenv("KAVKA_CFG_LOG_DIRS", str(tmp_path / "other"))
     assert run("serve", "--data-dir", str(tmp_path)).returncode == 0

@@ -3,7 +3,6 @@
 import subprocess
 import sys
 from pathlib import Path
-from types import ModuleType
 
 import pytest
 
@@ -23,9 +22,7 @@ def started(monkeypatch: pytest.MonkeyPatch) -> list[BrokerConfig]:
         configs.append(config)
         return 5
 
-    server = ModuleType("kavka.broker.server")
-    server.run = run  # type: ignore[attr-defined]
-    monkeypatch.setitem(sys.modules, "kavka.broker.server", server)
+    monkeypatch.setattr("kavka.cli.commands.serve.run", run)
     return configs
 
 

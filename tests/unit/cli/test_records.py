@@ -7,7 +7,6 @@ import pytest
 
 from kavka.cli.commands.records import _pages
 from kavka.cli.records.record_input import LineSplitter
-from kavka.client.consumer import search
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.consumer.search import Page, Query
 from kavka.config.text_files import TextError
@@ -25,7 +24,7 @@ def test_pages_are_fetched_until_the_limit_is_reached(monkeypatch: pytest.Monkey
     async def count() -> int:
         return sum([len(page.records) async for page in _pages(None, Query(topic="t", limit=15))])
 
-    monkeypatch.setattr(search, "find_records", find_records)
+    monkeypatch.setattr("kavka.cli.commands.records.find_records", find_records)
     assert (asyncio.run(count()), limits) == (15, [15, 9, 3])
 
 
