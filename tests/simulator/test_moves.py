@@ -5,7 +5,8 @@ from unittest import mock
 
 import pytest
 
-from kavka.client.admin import reassignment, waves
+from kavka.cli import moves
+from kavka.client.admin import reassignment
 from kavka.client.admin.statistics import read_report
 from kavka.client.admin.throttles import REPLICAS
 from kavka.client.admin.topics import list_topics
@@ -86,7 +87,7 @@ def test_an_interrupted_command_reports_the_moves_that_continue():
     kill(cluster, 1)
     observer = mock.Mock()
     running = {TP: [1, 2, 4], TP._replace(topic="deleted"): [4]}
-    cluster.run(waves._clean_up(client_of(4), running, None, observer))
+    cluster.run(moves._clean_up(client_of(4), running, None, observer))
     (warning,) = observer.warn.call_args.args
     assert "could not be cancelled: 1, such as t-0" in warning
 
@@ -98,7 +99,7 @@ def test_a_cancelled_task_reports_a_move_that_has_continued():
 
     async def undo():
         with pytest.raises(TaskFailure, match="could not be cancelled"):
-            await task.KIND.undo(mock.Mock(cluster=client_of(4), task=stored))
+            await task.KIND.undo(mock.Mock(cluster=client_of(4), task=stored, checkpoint={}))
 
     undoing = cluster.outside.start(undo())
     pass_time(cluster, 2)

@@ -1,20 +1,18 @@
 """Reassignments in waves that fit on the disks, for callers that wait for their moves."""
 
 import asyncio
-from collections.abc import Iterable
-from types import MappingProxyType
+from collections.abc import Container, Iterable, Mapping
 from typing import Final, NamedTuple, Protocol
 
 from kavka.client.admin import reassignment, throttles
 from kavka.client.admin.disk_space import NoRoom
 from kavka.client.admin.landing import Landing
-from kavka.client.admin.reassignment import Directories, Plan, Progress, Throttled
+from kavka.client.admin.reassignment import Directories, Plan, Progress
 from kavka.client.connection import ClusterClient
 from kavka.placement.move_planner import FIRST_WAVE, Schedule
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
-from kavka.wire_client import BrokerUnavailable
 
 _POLL_SECONDS: Final = 0.5
 _SHORTAGE_RETRIES: Final = 10
@@ -28,7 +26,7 @@ class MoveOptions(NamedTuple):
     throttle: int | None = None  # bytes per second on each broker
     force: bool = False  # move even if a disk passes its threshold
     keep_factor: bool = False
-    directories: Directories = MappingProxyType({})  # of new replicas
+    directories: Directories = frozendict()  # of new replicas
 
 
 class Wave(NamedTuple):
@@ -38,31 +36,130 @@ class Wave(NamedTuple):
     waiting: Plan  # for later waves
     directories: Directories  # of the new replicas
     schedule: Schedule
-    is_first: bool
 
 
 class Observer(Protocol):
-    """The receiver of the events of :func:`move_in_waves`."""
+    """The owner of a plan that :class:`Waves` runs. An error that it raises ends the run."""
 
-    async def started(self, wave: Wave) -> None:
-        """Handle the start of a wave."""
+    async def starting(self) -> None:
+        """Handle the last moment before a wave changes anything."""
+
+    async def started(self, wave: Wave, rejected: Mapping[TopicPartition, KafkaError]) -> None:
+        """Handle the start of a wave, whose ``rejected`` partitions stay where they are."""
 
     def progressed(self, statuses: list[Progress]) -> None:
         """Handle the progress of the current wave."""
 
+    async def withdrawn(self) -> set[TopicPartition]:
+        """Return the partitions that the owner has taken out of the plan."""
+
     def warn(self, text: str) -> None:
         """Handle a problem that does not stop the moves."""
 
-    def left_throttled(self, throttled: Throttled) -> None:
-        """Handle throttles that stay because moves may still be running."""
 
-    def left_rates(self, broker: int) -> None:
-        """Handle a broker whose rates stay because it is down or unreachable."""
+class Waves:
+    """The loop that moves a plan's partitions, for the commands and the console.
+
+    It cancels nothing and leaves the brokers' rates, because only its owner knows whether an
+    interruption is the end.
+    """
+
+    def __init__(
+        self,
+        cluster: ClusterClient,
+        options: MoveOptions,
+        observer: Observer,
+        poll_seconds: float = _POLL_SECONDS,
+    ) -> None:
+        self.has_begun = False
+        """Whether anything may have changed, such as the rates."""
+        self.running: Plan = {}
+        """The moves that may be in progress."""
+        self.throttled_topics: set[str] = set()
+        """The topics that may list throttled replicas."""
+        self._cluster = cluster
+        self._options = options
+        self._observer = observer
+        self._poll_seconds = poll_seconds
+        self._landing = Landing(cluster, {}, observer.warn)
+
+    async def run(self, plan: Plan) -> set[TopicPartition]:
+        """Reassign partitions, and wait until their replicas are in sync. Raises KafkaError.
+
+        Return the partitions that another tool has cancelled. That ends the later waves too,
+        because the tool cannot see them.
+        """
+        return await self._finish(await self._start(plan, FIRST_WAVE))
+
+    async def resume(self, wave: Wave) -> set[TopicPartition]:
+        """Like :meth:`run`, but go on with a wave that an earlier process has started."""
+        self._take_on(wave)
+        return await self._finish(wave)
+
+    async def _finish(self, wave: Wave | None) -> set[TopicPartition]:
+        while wave is not None:
+            statuses = await self._follow()
+            withdrawn = await self._observer.withdrawn()
+            if cancelled := _unfinished(statuses) - withdrawn:
+                return cancelled
+            self.running = {}
+            if self.throttled_topics:  # in-sync replicas would use up the rate
+                kept = await reassignment.release_throttles(
+                    self._cluster, self.throttled_topics, ()
+                )
+                self.throttled_topics = set(kept.topics)
+            wave = await self._start(without(wave.waiting, withdrawn), wave.schedule)
+        return set()
+
+    async def _start(self, waiting: Plan, earlier: Schedule) -> Wave | None:
+        """Start the partitions that fit now. Those that are moving already are unaffected."""
+        wave = await _next_wave(self._cluster, waiting, earlier, self._options)
+        if wave is None:
+            return None
+        await self._observer.starting()
+        self._take_on(wave)
+        if self._options.throttle is not None:
+            await _throttle(self._cluster, wave, self._options.throttle, earlier == FIRST_WAVE)
+        await self._landing.announce()
+        results = await reassignment.submit(self._cluster, wave.plan, self._options.keep_factor)
+        rejected = {
+            tp: error
+            for tp, error in results.items()
+            if error is not None and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        }
+        await self._observer.started(wave, rejected)
+        self.running = without(wave.plan, rejected)
+        return wave
+
+    def _take_on(self, wave: Wave) -> None:
+        self.has_begun = True
+        self.running = wave.plan
+        if self._options.throttle is not None:
+            self.throttled_topics |= _topics(wave.plan)
+        self._landing = Landing(
+            self._cluster, wave.directories, self._observer.warn, self._options.directories
+        )
+
+    async def _follow(self) -> list[Progress]:
+        """Wait until the running moves have ended, and return where their partitions are."""
+        await asyncio.sleep(_POLL_SECONDS)  # no move is over at once
+        while True:
+            statuses = await reassignment.progress(self._cluster, self.running)
+            self._observer.progressed(statuses)
+            is_landing = await self._landing.check()
+            if not is_landing and not any(each.moving for each in statuses):
+                return statuses
+            await asyncio.sleep(self._poll_seconds)
 
 
-async def next_wave(
+def without(plan: Plan, left_out: Container[TopicPartition]) -> Plan:
+    """Return a plan without some of its partitions."""
+    return {tp: replicas for tp, replicas in plan.items() if tp not in left_out}
+
+
+async def _next_wave(
     cluster: ClusterClient, waiting: Plan, earlier: Schedule, options: MoveOptions
-) -> Wave:
+) -> Wave | None:
     """Measure the disks, and choose the next wave, without deleted topics. Raises KafkaError.
 
     ``earlier`` is the previous wave's schedule. Later waves wait for a broker that can no longer
@@ -76,11 +173,11 @@ async def next_wave(
             if attempts >= _retries(error, earlier):
                 raise
             if error.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                waiting = await still_existing(cluster, waiting)
+                waiting = await _still_existing(cluster, waiting)
         attempts += 1
         await asyncio.sleep(_POLL_SECONDS)
         cluster.invalidate_metadata()
-    return Wave({}, {}, {}, earlier, is_first=False)
+    return None
 
 
 def _retries(error: KafkaError, earlier: Schedule) -> int:
@@ -110,29 +207,13 @@ async def _choose_wave(
     plan = {tp: waiting[tp] for tp in found.waves[0]}
     return Wave(
         plan=plan,
-        waiting={tp: replicas for tp, replicas in waiting.items() if tp not in plan},
+        waiting=without(waiting, plan),
         directories={each: path for each, path in directories.items() if each.tp in plan},
         schedule=schedule,
-        is_first=earlier == FIRST_WAVE,
     )
 
 
-async def begin_wave(
-    cluster: ClusterClient, wave: Wave, options: MoveOptions, landing: Landing
-) -> dict[TopicPartition, KafkaError]:
-    """Start a wave, and return the errors of the rejected partitions. Raises KafkaError."""
-    if options.throttle is not None:
-        await _throttle(cluster, wave, options.throttle)
-    await landing.announce()
-    results = await reassignment.submit(cluster, wave.plan, options.keep_factor)
-    return {
-        tp: error
-        for tp, error in results.items()
-        if error is not None and error.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    }
-
-
-async def _throttle(cluster: ClusterClient, wave: Wave, rate: int) -> None:
+async def _throttle(cluster: ClusterClient, wave: Wave, rate: int, is_first: bool) -> None:
     """Throttle a wave's replicas. The first wave sets the rates for the whole plan."""
     remaining = {**wave.plan, **wave.waiting}
     statuses, running = await asyncio.gather(
@@ -143,7 +224,7 @@ async def _throttle(cluster: ClusterClient, wave: Wave, rate: int) -> None:
     of_same_topics = [each for each in running if each.topic in topics]
     moves = reassignment.copies_of(wave.plan, current, of_same_topics)
     await throttles.throttle_replicas(cluster, moves)
-    if wave.is_first:
+    if is_first:
         brokers = [node for each in statuses for node in (*each.replicas, *each.target)]
     else:  # an operator may have changed the rates, or another tool removed them between waves
         alive = throttles.brokers_of(moves).intersection(await cluster.brokers())
@@ -155,7 +236,7 @@ def _topics(plan: Plan) -> set[str]:
     return {tp.topic for tp in plan}
 
 
-def unfinished(statuses: Iterable[Progress]) -> set[TopicPartition]:
+def _unfinished(statuses: Iterable[Progress]) -> set[TopicPartition]:
     """Return the partitions that are not on their target brokers, except deleted ones."""
     return {
         TopicPartition(each.topic, each.partition)
@@ -164,91 +245,13 @@ def unfinished(statuses: Iterable[Progress]) -> set[TopicPartition]:
     }
 
 
-async def still_existing(cluster: ClusterClient, plan: Plan) -> Plan:
+async def _still_existing(cluster: ClusterClient, plan: Plan) -> Plan:
     """Return a plan without the partitions that have been deleted since it was made."""
-    if not plan:
-        return plan
     return {
         TopicPartition(each.topic, each.partition): each.target
         for each in await reassignment.progress(cluster, plan)
         if each.replicas
     }
-
-
-async def move_in_waves(
-    cluster: ClusterClient, plan: Plan, options: MoveOptions, observer: Observer
-) -> None:
-    """Reassign partitions, and wait until their replicas are in sync. Raises KafkaError.
-
-    On an error or a cancellation, the unfinished partitions return to their previous replicas.
-    The observer is warned of those that cannot.
-    """
-    wave = await next_wave(cluster, plan, FIRST_WAVE, options)
-    brokers = sorted(await cluster.brokers())
-    topics: set[str] = set()  # that may list throttled replicas
-    running: Plan = {}
-    try:
-        while wave.plan:
-            running = wave.plan
-            topics |= _topics(running)
-            await _run_wave(cluster, wave, options, observer)
-            running = {}
-            if options.throttle is not None:  # in-sync replicas would use up the rate
-                topics = set((await reassignment.release_throttles(cluster, topics, ())).topics)
-            wave = await next_wave(cluster, wave.waiting, wave.schedule, options)
-    finally:
-        throttled = None if options.throttle is None else Throttled(sorted(topics), brokers)
-        await _clean_up(cluster, running, throttled, observer)
-
-
-async def _run_wave(
-    cluster: ClusterClient, wave: Wave, options: MoveOptions, observer: Observer
-) -> None:
-    landing = Landing(cluster, wave.directories, observer.warn, options.directories)
-    raise_first((await begin_wave(cluster, wave, options, landing)).values())
-    await observer.started(wave)
-    while True:
-        await asyncio.sleep(_POLL_SECONDS)
-        statuses = await reassignment.progress(cluster, wave.plan)
-        is_landing = await landing.check()
-        if not is_landing and not any(each.moving for each in statuses):
-            break
-        observer.progressed(statuses)
-    if cancelled := unfinished(statuses):
-        raise KafkaError(
-            ErrorCode.NO_REASSIGNMENT_IN_PROGRESS,
-            f"The reassignment of {min(cancelled)} was cancelled",
-        )
-
-
-async def _clean_up(
-    cluster: ClusterClient, running: Plan, throttled: Throttled | None, observer: Observer
-) -> None:
-    """Cancel the ``running`` moves, and only then remove their throttles."""
-    try:
-        if running and not await _cancel(cluster, running, observer):
-            observer.warn("Failed to cancel the moves. See kavka reassign --list")
-        elif throttled is not None:
-            throttled = await reassignment.release_throttles(
-                cluster, *throttled, observer.left_rates
-            )
-    finally:
-        if throttled is not None and throttled.brokers:
-            observer.left_throttled(throttled)
-
-
-async def _cancel(cluster: ClusterClient, plan: Plan, observer: Observer) -> bool:
-    """Cancel moves, and return whether the controller has decided on them."""
-    try:
-        # Also those that are not listed: a request that timed out may be waiting to start them.
-        refusal = await try_cancel(cluster, plan)
-    except KafkaError as error:
-        return error.code is ErrorCode.CLUSTER_AUTHORIZATION_FAILED  # as was their start
-    except BrokerUnavailable:
-        return False
-    if refusal is not None:
-        observer.warn(refusal)
-    return True
 
 
 async def try_cancel(cluster: ClusterClient, tps: Iterable[TopicPartition]) -> str | None:

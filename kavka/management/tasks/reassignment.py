@@ -5,17 +5,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from kavka.client.admin.landing import Landing
 from kavka.client.admin.log_dirs import TopicPartitionReplica
 from kavka.client.admin.reassignment import progress, release_throttles
-from kavka.client.admin.waves import (
-    MoveOptions,
-    begin_wave,
-    next_wave,
-    still_existing,
-    try_cancel,
-    unfinished,
-)
+from kavka.client.admin.waves import MoveOptions, Wave, Waves, try_cancel, without
 from kavka.client.connection import RETRIABLE_ERRORS
 from kavka.config.limits import MANAGEMENT_DATA_BYTES_MAX
 from kavka.management.tasks.job import TaskFailure
@@ -73,21 +65,26 @@ def moves_of(
 
 
 class _ReassignmentTask:
-    """The background task that runs a partition reassignment.
-
-    The task saves a checkpoint whenever it has submitted a wave. The checkpoint holds the error of
-    each partition that the controller rejected, the partitions that wait for a later wave, and
-    the ``Schedule``.
-    """
+    """The background task that runs a partition reassignment."""
 
     async def run(self, job: "Job") -> dict[str, Any]:
         moves = _moves(job)
-        if job.checkpoint is None:
-            await self._begin_wave(job, moves.plan)
-        found = await self._finish_waves(job)
-        rejected = _rejected(job)
+        options = MoveOptions(moves.throttle, moves.force)
+        waves = Waves(job.cluster, options, _Checkpoints(job), _POLL_SECONDS)
+        try:
+            if job.checkpoint is None:
+                await waves.run(moves.plan)
+            else:
+                await waves.resume(_saved_wave(job))
+        except KafkaError as error:
+            ends_task = error.code not in RETRIABLE_ERRORS
+            may_yet_start = error.code is ErrorCode.REQUEST_TIMED_OUT
+            if waves.has_begun and ends_task and not may_yet_start:
+                await _remove_throttles(job)
+            raise
+        found = await _settled(job)
         await _remove_throttles(job)
-        if rejected:
+        if rejected := _rejected(job):
             raise TaskFailure(
                 tr(
                     "%(failed)s of %(total)s partitions could not be reassigned",
@@ -107,85 +104,76 @@ class _ReassignmentTask:
             )
         return {"partitions": len(found)}
 
-    async def _begin_wave(self, job: "Job", waiting: "Plan") -> None:
-        """Submit the partitions that fit now, and save the checkpoint.
-
-        This is safe to repeat after an interruption: partitions that are moving are unaffected.
-        """
-        moves = _moves(job)
-        options = MoveOptions(moves.throttle, moves.force)
-        wave = await next_wave(job.cluster, waiting, _schedule(job), options)
-        await job.persist()  # raises if the task was cancelled through another console
-        landing = Landing(job.cluster, wave.directories, _warn)
-        errors = await begin_wave(job.cluster, wave, options, landing)
-        rejected = {str(tp): [error.code.name, str(error)] for tp, error in errors.items()}
-        left: dict[str, list[int]] = {}
-        for tp in wave.waiting:
-            left.setdefault(tp.topic, []).append(tp.partition)
-        checkpoint = {"refused": _rejected(job) | rejected, "waiting": left}
-        schedule = _encode_schedule(wave.schedule, moves.plan)
-        if len(msgspec.json.encode([moves, checkpoint, schedule])) > _STORED_BYTES_MAX:
-            del schedule["waves"], schedule["directories"]  # the next wave is planned afresh
-        await job.save(checkpoint | schedule)
-        if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave.plan):
-            await _cancel(job, withdrawn_meanwhile)
-
-    async def _finish_waves(self, job: "Job") -> "list[Progress]":
-        """Run the remaining waves, and return the final progress.
-
-        A cancellation through Kafka's API ends them, as its sender cannot reach the later waves.
-        """
-        while True:
-            rejected = _rejected(job)
-            plan = {tp: each for tp, each in _moves(job).plan.items() if str(tp) not in rejected}
-            found = await self._follow(job, plan, _landing(job))
-            if waiting_moves(job.task):
-                await job.persist()  # reads what was withdrawn through another console
-            waiting = await still_existing(job.cluster, waiting_moves(job.task))
-            was_cancelled = bool(
-                unfinished(found) - _partitions(job.task.withdrawn) - waiting.keys()
-            )
-            if was_cancelled or not waiting:
-                return found
-            if _moves(job).throttle is not None:  # in-sync replicas would use up the rate
-                await release_throttles(job.cluster, {tp.topic for tp in _last_wave(job)}, ())
-            try:
-                await self._begin_wave(job, waiting)
-            except KafkaError as error:
-                ends_task = error.code not in RETRIABLE_ERRORS
-                may_yet_start = error.code is ErrorCode.REQUEST_TIMED_OUT
-                if ends_task and not may_yet_start:
-                    await _remove_throttles(job)
-                raise
-
     async def undo(self, job: "Job") -> None:
-        plan = _moves(job).plan
-        moving = [e for e in await progress(job.cluster, plan) if e.moving]
+        moving = [each for each in await progress(job.cluster, _moves(job).plan) if each.moving]
         tps = [TopicPartition(each.topic, each.partition) for each in moving]
         refusal = await _cancel(job, tps) if tps else None
-        await self._follow(job, plan)  # a move that continues still needs its throttle
+        await _settled(job)
         await _remove_throttles(job)
         if refusal is not None:
             raise TaskFailure(refusal)
 
-    async def _follow(
-        self, job: "Job", plan: "Plan", landing: Landing | None = None
-    ) -> "list[Progress]":
-        while True:
-            found = await progress(job.cluster, plan)
-            moving = sum(each.moving for each in found)
-            job.advance(len(found) - moving - len(waiting_moves(job.task)), len(found))
-            is_landing = landing is not None and await landing.check()
-            if not (moving or is_landing):
-                return found
-            await asyncio.sleep(_POLL_SECONDS)
+
+class _Checkpoints:
+    """The ``Observer`` that saves a task's checkpoint whenever a wave has started.
+
+    The checkpoint holds the error of each partition that the controller rejected, the partitions
+    that wait for a later wave, and the ``Schedule``.
+    """
+
+    def __init__(self, job: "Job") -> None:
+        self._job = job
+
+    async def starting(self) -> None:
+        await self._job.persist()  # raises if the task was cancelled through another console
+
+    async def started(self, wave: Wave, rejected: "Mapping[TopicPartition, KafkaError]") -> None:
+        job = self._job
+        moves = _moves(job)
+        refused = {str(tp): [error.code.name, str(error)] for tp, error in rejected.items()}
+        waiting: dict[str, list[int]] = {}
+        for tp in wave.waiting:
+            waiting.setdefault(tp.topic, []).append(tp.partition)
+        checkpoint = {"refused": _rejected(job) | refused, "waiting": waiting}
+        schedule = _encode_schedule(wave.schedule, moves.plan)
+        if len(msgspec.json.encode([moves, checkpoint, schedule])) > _STORED_BYTES_MAX:
+            del schedule["waves"], schedule["directories"]  # a resumed task plans them afresh
+        await job.save(checkpoint | schedule)
+        if withdrawn_meanwhile := _partitions(job.task.withdrawn).intersection(wave.plan):
+            await _cancel(job, withdrawn_meanwhile)
+
+    def progressed(self, statuses: "list[Progress]") -> None:
+        _advance(self._job, statuses)
+
+    async def withdrawn(self) -> set[TopicPartition]:
+        if waiting_moves(self._job.task):
+            await self._job.persist()  # reads what was withdrawn through another console
+        return _partitions(self._job.task.withdrawn)
+
+    def warn(self, text: str) -> None:
+        log.warning("%s", text)
+
+
+async def _settled(job: "Job") -> "list[Progress]":
+    """Wait until no move of the task needs its throttle, and return where the partitions are."""
+    while True:
+        found = await progress(job.cluster, _accepted(job))
+        _advance(job, found)
+        if not any(each.moving for each in found):
+            return found
+        await asyncio.sleep(_POLL_SECONDS)
+
+
+def _advance(job: "Job", statuses: "list[Progress]") -> None:
+    total = len(_accepted(job))
+    left = sum(each.moving for each in statuses) + len(waiting_moves(job.task))
+    job.advance(total - left, total)
 
 
 def planned_moves(task: "Task") -> "Plan":
     """Return a task's plan, without the partitions that were withdrawn from it."""
     plan = msgspec.convert(task.parameters, Moves, strict=False).plan
-    withdrawn = _partitions(task.withdrawn)
-    return {tp: replicas for tp, replicas in plan.items() if tp not in withdrawn}
+    return without(plan, _partitions(task.withdrawn))
 
 
 def waiting_moves(task: "Task") -> "Plan":
@@ -203,6 +191,12 @@ def _partitions(topics: "Mapping[str, Sequence[int]]") -> set[TopicPartition]:
 
 def _rejected(job: "Job") -> dict[str, list[str]]:
     return dict(job.checkpoint["refused"]) if job.checkpoint else {}
+
+
+def _accepted(job: "Job") -> "Plan":
+    """Return a task's plan, without the partitions that the controller has rejected."""
+    rejected = _rejected(job)
+    return {tp: replicas for tp, replicas in _moves(job).plan.items() if str(tp) not in rejected}
 
 
 def _moves(job: "Job") -> Moves:
@@ -227,7 +221,7 @@ def _encode_schedule(schedule: Schedule, plan: "Plan") -> dict[str, Any]:
 
 
 def _schedule(job: "Job") -> Schedule:
-    stored = job.checkpoint or {}  # that of an older release lacks keys
+    stored = job.checkpoint or {}  # an earlier release may have stored fewer keys
     tps = sorted(_moves(job).plan)
     waves = tuple([tps[position] for position in wave] for wave in stored.get("waves", ()))
     directories = {
@@ -238,32 +232,25 @@ def _schedule(job: "Job") -> Schedule:
     return Schedule(waves, directories, stored.get("at_threshold"), stored.get("unknown"))
 
 
-def _last_wave(job: "Job") -> set[TopicPartition]:
-    """Return the partitions of the wave that was submitted last."""
-    waves = _schedule(job).waves
-    return set(waves[0]) if waves else set()
-
-
-def _landing(job: "Job") -> Landing:
-    started = _last_wave(job)
+def _saved_wave(job: "Job") -> Wave:
+    """Return the wave of the checkpoint, together with the partitions of the earlier waves."""
+    schedule = _schedule(job)
+    waiting = waiting_moves(job.task)
+    last_wave = set(schedule.waves[0]) if schedule.waves else set()
     directories = {
         TopicPartitionReplica(broker, tp): path
-        for (broker, tp), path in _schedule(job).directories.items()
-        if tp in started
+        for (broker, tp), path in schedule.directories.items()
+        if tp in last_wave
     }
-    return Landing(job.cluster, directories, _warn)
+    return Wave(without(_accepted(job), waiting), waiting, directories, schedule)
 
 
 async def _cancel(job: "Job", tps: "Iterable[TopicPartition]") -> str | None:
     """Cancel moves. Log and return the controller's refusal, if there is one."""
     refusal = await try_cancel(job.cluster, tps)
     if refusal is not None:
-        _warn(refusal)
+        log.warning("%s", refusal)
     return refusal
-
-
-def _warn(text: str) -> None:
-    log.warning("%s", text)
 
 
 async def _remove_throttles(job: "Job") -> None:
