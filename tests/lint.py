@@ -1,4 +1,4 @@
-"""Run ruff, mypy, import-linter and the manual's lint: ``python -m tests.lint``.
+"""Run ruff, mypy and import-linter: ``python -m tests.lint``.
 
 The source folders are installed under one import name by a package-dir mapping, which type
 checkers and import-linter cannot see through. They are shown a tree of links that looks like
@@ -70,7 +70,6 @@ def main() -> int:
     checks = [
         run(str(scripts / "ruff"), "check", "."),
         run(str(scripts / "ruff"), "format", "--check", "."),
-        run(sys.executable, "-m", "tests.manual.old_releases"),
         run(sys.executable, "-m", "mypy", cache, "-p", "kavka", cwd=tree),
         run(str(scripts / "lint-imports"), "--no-cache", cwd=tree, env={"PYTHONPATH": str(tree)}),
     ]

@@ -28,7 +28,7 @@ def begin_run(broker: "Broker") -> None:
     was_clean = any(each.was_clean for each in broker.logs.directories)
     if any(endings):
         detail = f"the previous run ended with a fatal error: {max(endings)}"
-    elif endings and not was_clean:  # an older release may have run since, and left the file
+    elif endings and not was_clean:  # a clean stop may have failed to delete the file
         detail = "the previous run ended without a clean shutdown"
     else:
         return

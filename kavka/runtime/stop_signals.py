@@ -1,7 +1,7 @@
 """The signals that stop a server, and the rule for a second one.
 
 At a reboot, every process of a login session gets SIGTERM and SIGHUP. SIGHUP therefore never
-forces the exit, and supervisors stop their brokers with it (``platform.stop_signal_for``).
+forces the exit, and supervisors stop their brokers with it.
 """
 
 import asyncio

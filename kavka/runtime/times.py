@@ -1,7 +1,7 @@
 """Parsers for the times and durations that users write. All results are in milliseconds."""
 
 import re
-from datetime import UTC, datetime, time
+from datetime import UTC, datetime
 from typing import Final
 
 _DAY_MS: Final = 86_400_000
@@ -27,10 +27,6 @@ _DOUBTFUL_ZONE: Final = r"""(?x)
     [^T ] \d\d  # a bare hour
     \D? -
 """
-
-# Forms that released versions accepted, and Python no longer does: 08:15:00:123 and 08:15:00.Z
-_COLON_BEFORE_FRACTION: Final = r"(?<=\d\d:\d\d:\d\d):(?=\d+ ?(?:[-+Z]|$))"
-_EMPTY_FRACTION: Final = r"(?<=\d)[.,](?=[-+Z])"
 
 _PLAIN_TIME: Final = r"""(?x)
     \d{4}-\d\d-\d\d
@@ -83,15 +79,6 @@ def has_plain_form(text: str) -> bool:
     return _match_duration(text) is not None
 
 
-def from_iso[T: (datetime, time)](kind: type[T], text: str) -> T:
-    """Work like ``kind.fromisoformat``, but also accept the forms that Python has dropped."""
-    try:
-        return kind.fromisoformat(text)
-    except ValueError:
-        standard = re.sub(_COLON_BEFORE_FRACTION, ".", text)
-        return kind.fromisoformat(re.sub(_EMPTY_FRACTION, "", standard))
-
-
 def parse_iso_time(text: str) -> int:
     """Parse an ISO 8601 time, which is in UTC unless it has a zone. Raises ValueError."""
     says_utc = text.endswith("UTC")
@@ -99,7 +86,7 @@ def parse_iso_time(text: str) -> int:
         text = text.removesuffix("UTC").removesuffix(" ")
     if re.match(_DOUBTFUL_ZONE, text):
         raise AmbiguousZone("minutes or a zone may follow the hour. Write it like 2026-01-31T08:15")
-    parsed = from_iso(datetime, text)
+    parsed = datetime.fromisoformat(text)
     if says_utc and parsed.utcoffset():
         raise ValueError(f"{text!r} is not in UTC")
     if parsed.tzinfo is None:

@@ -1,8 +1,4 @@
-"""DescribeHealth (private API): one broker's status, from which cluster health is computed.
-
-Older Kavka releases do not send the response's tagged fields. In their responses, ``broker_id`` has
-its default value of -1.
-"""
+"""DescribeHealth (private API): one broker's status, from which cluster health is computed."""
 
 from enum import IntEnum
 from typing import Final
@@ -169,5 +165,5 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     capacity: CapacityReport | None = nested(CapacityReport, tag=70)  # only on request
     unused_listeners: list[str] = array(string, tag=71)  # no request since the broker started
     problems: list[StandingProblem] = array(StandingProblem, tag=80)
-    has_probed: bool = boolean(tag=90)  # false from a release that ignores probe_brokers
+    has_probed: bool = boolean(tag=90)  # false from a broker without peers
     responding_brokers: list[int] = array(int32, tag=91)  # probed, and served a new connection

@@ -32,4 +32,4 @@ class AppendCopyResponse(Message, key=30_014, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()  # INVALID_UPDATE_VERSION if the topic id or the offset differs
     error_message: str | None = string(nullable=True, default=None)
-    accepts_markers: bool = boolean(tag=0)  # set only if the request has no topic
+    accepts_markers: bool = boolean(tag=0)  # if the request has no topic; 1.0.0 reads it

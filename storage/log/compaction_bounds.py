@@ -102,13 +102,7 @@ class StoredBounds:
     def save(self, *, sync: bool = True) -> None:
         """Write the file. Thread-safe. *Blocks.* Raises OSError."""
         with self._saving:
-            purged_to, clean_to, unknown_to, overcompacted_to = self._value
-            text = f"{purged_to} {clean_to}"
-            # 0.7.0 reads two numbers, and 0.8.0 three. With more, they take the bounds for unknown.
-            if overcompacted_to:
-                text += f" {unknown_to} {overcompacted_to}"
-            elif unknown_to > purged_to:
-                text += f" {unknown_to}"
+            text = " ".join(map(str, self._value))
             self._fs.atomic_write(self._path, f"{text}\n".encode(), sync=sync)
 
     def _try_save(self) -> None:

@@ -109,10 +109,10 @@ def key_rotation(site: Site) -> None:
     expect_quiet(site)
 
 
-def upgrade_and_rollback_with_open_incidents(site: Site) -> None:
-    """PagerDuty gets each incident once, and its resolution from the other release."""
+def upgrade_with_open_incidents(site: Site) -> None:
+    """PagerDuty gets each incident once, and its resolution from the new release."""
     package = site.install_copy()
-    releases = [unpack("8147caca", site.directory), package.parent]
+    releases = [unpack("b774a1af", site.directory), package.parent]
     pagerduty = site.stack.enter_context(running_hook())
     console = f"127.0.0.1:{free_port()}"
     site.browser = Browser(f"http://{console}")
@@ -172,7 +172,7 @@ def upgrade_and_rollback_with_open_incidents(site: Site) -> None:
         upgrade_and_rolling_restart,
         scaling_and_reassignment,
         key_rotation,
-        upgrade_and_rollback_with_open_incidents,
+        upgrade_with_open_incidents,
     ],
 )
 def test_a_planned_operation_pages_nobody(outcomes, scenario) -> None:

@@ -236,6 +236,6 @@ def test_a_console_that_starts_without_zookeeper_accepts_a_login(tmp_path: Path)
             login = {"name": "alice", "password": secured.secret("alice")}
             assert browser.send("POST", "/api/v1/session", login).status < 300
             assert "ZooKeeper is unreachable from broker 1" in browser.get("/").text
-            for path in ("/tasks", "/alarms", "/alarms/channels", "/access"):
+            for path in ("/tasks", "/alarms", "/alarms/channels", "/access/users"):
                 assert browser.get(path).status in (200, 303), path
             broker.kill()

@@ -95,7 +95,7 @@ def test_the_broker_page_shows_scrubbing(tmp_path: Path) -> None:
             return any(re.match(pattern, each) for each in cells(browser.get("/brokers/1")))
 
         assert shows(r"off\s+No pass completed yet")
-        assert " idle " in kavka(broker, "scrub --start --wait").stdout  # as 0.6.0 printed it
+        assert " off " in kavka(broker, "scrub --start --wait").stdout
         assert shows(r"off\s+Last pass ended 2")
         slow = "log.scrub.interval.ms=999999999,log.scrub.bytes.per.second=65536"
         kavka(broker, "configs --alter --broker-defaults", "--add-config", slow)

@@ -34,7 +34,7 @@ def test_every_page_renders_without_external_or_inline_resources(
     for path in (
         "/", "/brokers", "/brokers/1", "/topics", "/topics?internal=true&sort=-size", "/messages",
         "/consumers", "/elections", "/reassignments", "/monitoring?of=broker&compare=true",
-        f"/monitoring?of=topic&topic={topic}", "/access", "/access/listeners",
+        f"/monitoring?of=topic&topic={topic}", "/access/users", "/access/listeners",
         "/access/listeners/PLAINTEXT", "/access/certificates", "/brokers/1/diagnosis",
         f"/access/diagnosis?source=::1&port={broker.port}", "/capacity", f"/topics/{topic}",
         f"/topics/{topic}/settings", f"/topics/{topic}/messages", f"/topics/{topic}/messages:new",
@@ -259,7 +259,7 @@ def test_actions_that_interrupt_clients_require_confirmation(browser: Browser) -
         ("/instances", {"do": "freeze", "instance": "shop"}),
         ("/instances/shop", {"do": "restart"}),
     ):
-        confirmation = submit(browser, "/access", path, **fields).text
+        confirmation = submit(browser, "/access/users", path, **fields).text
         assert 'name="sure"' in confirmation
         assert all(
             f'name="{name}" value="{value}"' in confirmation for name, value in fields.items()

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from kavka.client.copy.cluster import ClusterSide
+from kavka.client.copy.copier import Copier
 from tests.support.broker_process import BrokerProcess, running_broker
 
 SETTINGS = {
@@ -45,9 +45,8 @@ def topic() -> str:
 
 @pytest.fixture
 def without_markers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Treat the target as version 0.5, whose copies have empty batches."""
-
-    async def require_writable(self: ClusterSide) -> None:
-        self.accepts_markers = False
-
-    monkeypatch.setattr(ClusterSide, "require_writable", require_writable)
+    """Make copies as 0.5.0 stored them: with empty batches in place of markers."""
+    gaps = Copier._gaps
+    monkeypatch.setattr(
+        Copier, "_gaps", lambda *given: gaps(*given)._replace(accepts_markers=False)
+    )

@@ -4,8 +4,6 @@ A change can edit the tests that it should pass. Maintainers may therefore keep 
 beside the checkout, at :data:`RELEASED`. These tests exist only if that directory does.
 """
 
-import functools
-import json
 import os
 import subprocess
 import sys
@@ -31,13 +29,6 @@ def run(directory: Path, *command: str) -> None:
     assert done.returncode == 0, done.stdout
 
 
-def union(one, other):
-    """Merge two lists, or two dictionaries of lists at any depth."""
-    if isinstance(one, list):
-        return sorted({*one, *other})
-    return one | other | {key: union(one[key], other[key]) for key in one.keys() & other.keys()}
-
-
 def test_data_of_released_versions_opens_completely(tmp_path: Path) -> None:
     run(tmp_path, str(RELEASED / "check"), KAVKA, PYTHON)
 
@@ -48,11 +39,5 @@ def test_a_program_written_for_a_released_version_works(tmp_path: Path) -> None:
 
 
 def test_no_released_interface_was_removed(tmp_path: Path) -> None:
-    interfaces = sorted(RELEASED.glob("*.interface.json"))
-    assert interfaces
-    # Each check reads all of today's interfaces, so the releases share one.
-    promised = functools.reduce(union, (json.loads(each.read_text()) for each in interfaces))
-    promised["APIs"] = {key: [min(ends), max(ends)] for key, ends in promised["APIs"].items()}
-    merged = tmp_path / "all.interface.json"
-    merged.write_text(json.dumps(promised))
-    run(tmp_path, PYTHON, str(RELEASED / "interface.py"), "check", str(merged))
+    (promised,) = RELEASED.glob("*.interface.json")
+    run(tmp_path, PYTHON, str(RELEASED / "interface.py"), "check", str(promised))

@@ -11,8 +11,6 @@ from contextlib import closing
 
 import pytest
 
-from kavka.management.instances.process import SupervisedProcess
-from kavka.runtime import platform
 from tests.process.lifecycle import IN_RECOVERY, launched, serve_command
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
@@ -158,26 +156,6 @@ def test_a_closed_terminal_stops_a_broker_cleanly(tmp_path):
         process.kill()
         process.wait()
     assert clean_directories(tmp_path) == 1
-
-
-@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
-def test_a_supervisor_sends_sighup_only_to_a_process_that_handles_it(tmp_path):
-    with launched(tmp_path, ["sleep", "600"]) as running:
-        assert platform.stop_signal_for(running.process.pid) == signal.SIGTERM
-    with launched(tmp_path, serve_command(patch=DEFAULTS)) as running:
-        running.await_output("is ready")
-        assert platform.stop_signal_for(running.process.pid) == signal.SIGHUP
-
-
-@pytest.mark.parametrize(("is_child", "number"), [(True, signal.SIGHUP), (False, signal.SIGTERM)])
-def test_without_proc_only_a_supervisors_own_child_gets_sighup(monkeypatch, is_child, number):
-    def missing(*_):
-        raise FileNotFoundError
-
-    monkeypatch.setattr(platform.signals, "open", missing, raising=False)
-    with subprocess.Popen(["sleep", "60"], preexec_fn=as_in_a_terminal) as child:
-        SupervisedProcess(child.pid, child if is_child else None).ask_to_stop()
-    assert child.returncode == -number
 
 
 def test_the_log_cleaner_leaves_its_stop_to_the_broker():

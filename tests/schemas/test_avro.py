@@ -205,11 +205,6 @@ def test_values_have_a_python_and_a_json_form(kind, logical, native, as_json):
     assert schema.encode({"a": native}) == schema.encode({"a": as_json}) == payload
 
 
-def test_a_time_may_have_a_colon_before_its_fraction():
-    schema = avro({"type": "int", "logicalType": "time-millis"})
-    assert schema.encode("08:15:00:123") == schema.encode("08:15:00.123")
-
-
 def test_the_end_of_a_day_is_not_encoded_as_its_start():
     with pytest.raises(InvalidRecord):
         avro(record(a={"type": "int", "logicalType": "time-millis"})).encode({"a": "24:00:00"})

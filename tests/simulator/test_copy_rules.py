@@ -8,7 +8,6 @@ from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records import legacy
 from kavka.protocol.records.batch import Record
 from kavka.replication.fetching.absence import Absences
-from kavka.replication.fetching.deletions import encode_bounds
 from kavka.replication.fetching.followed_partitions import FollowedPartitions
 from kavka.replication.repair.peer_reader import NoIntactCopy
 from kavka.replication.repair.restore import Restore
@@ -249,19 +248,12 @@ def test_a_first_copy_continues_when_its_upgraded_leader_compacts():
     assert not was_replaced(cluster, 3)
 
 
-def test_a_follower_of_0_7_0_is_told_that_unknown_offsets_may_be_purged():
-    cluster = compacted()
-    upgrade(cluster, 1)
-    sent = {each.producer_id: each.first_offset for each in encode_bounds(cluster.log(1))}
-    assert sent[-1] == cluster.log(1).log_end_offset
-
-
 # -- quotas and throttles -------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("is_charged", [False, True])
 def test_a_quota_for_consumers_does_not_stop_a_replacement(is_charged, monkeypatch):
-    if is_charged:  # as by Kafka and 0.7.0
+    if is_charged:  # as by Kafka
         monkeypatch.setattr("kavka.broker.quotas.manager.DEBUGGING_REPLICA_ID", None, raising=False)
     cluster = compacted(quota_consumer_default="300" if is_charged else "10")
     miss_tombstone(cluster, 3)

@@ -222,7 +222,7 @@ class Recovery:
         ahead = {each.broker_id for each in surveys if each.change_count > counts[each.broker_id]}
         plan = await self._rebuild(surveys, ahead)
         await write_nodes(store, [(znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
-        await self._write_diverged(plan)  # afterwards, or RECOVERED would supersede it
+        await self._write_diverged(plan)  # afterwards, or a 1.0.0 broker would ignore it
         for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
             await self._delete_tree(znodes.log_dirs_path(broker_id))
         nodes = [

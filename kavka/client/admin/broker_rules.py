@@ -32,7 +32,7 @@ async def describe_gaps(
 ) -> list[str]:
     """Return warnings for the brokers that would treat a partition unlike all its replicas.
 
-    Only ``brokers`` are compared, which must run Kavka 0.8.0 or later.
+    Only ``brokers`` are compared, which must run Kavka.
     """
     reports: dict[int, DescribeHealthResponse] = {}
 

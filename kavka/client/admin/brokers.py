@@ -136,7 +136,7 @@ def _description(response: MetadataResponse) -> ClusterDescription:
 
 
 async def find_machines(cluster: ClusterClient, brokers: list[Broker]) -> dict[int, str | None]:
-    """Return each broker's machine. For Kafka and releases before 0.7.0, that is its host."""
+    """Return each broker's machine. For Kafka, that is its host."""
 
     async def find(broker: Broker) -> str | None:
         request = DescribeHealthRequest(skip_disks=True)

@@ -41,7 +41,7 @@ class DiskForecast(msgspec.Struct, frozen=True):
 async def capacity_reports(
     cluster: ClusterClient, brokers: Iterable[int], *, remove_deleted: bool = False
 ) -> dict[int, CapacityReport]:
-    """Return the reports of the brokers that give one. Kafka and releases before 0.8.0 do not."""
+    """Return the reports of the brokers that give one. Kafka's do not."""
     request = DescribeHealthRequest(
         skip_disks=True, with_capacity=True, remove_deleted=remove_deleted
     )

@@ -63,7 +63,7 @@ class BrokerReading(NamedTuple):
 
     @property
     def host_cores(self) -> float:
-        """The cores of the whole host. An older broker reports only those that it may use."""
+        """The cores of the whole host. If they are unknown, those that the broker may use."""
         return max(self.machine.host_cores, self.machine.cores)
 
     def event_loop_usage(self, earlier: "BrokerReading") -> float | None:

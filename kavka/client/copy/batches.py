@@ -55,7 +55,7 @@ class Gaps(NamedTuple):
     """The facts that decide how unused offsets are covered."""
 
     is_compacted: bool = True  # otherwise a single unused offset was a marker
-    accepts_markers: bool = True  # a target of version 0.5 gets empty batches instead
+    accepts_markers: bool = True  # otherwise empty batches cover the offsets
     is_backup: bool = False  # no client reads it, so batches are extended only by a restore
     timestamp: int = NO_TIMESTAMP  # for markers that the source does not have
 

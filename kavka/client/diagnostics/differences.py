@@ -13,10 +13,7 @@ from kavka.runtime.texts import join, tr
 
 
 def check_differences(reports: Reports) -> list[Finding]:
-    """Report each rule that keeps records or admits users, and is not the same on all brokers.
-
-    Brokers before 0.8.0 report no rules, and are left out.
-    """
+    """Report each rule that keeps records or admits users, and is not the same on all brokers."""
     by_rule: defaultdict[str, dict[str, list[int]]] = defaultdict(dict)
     for node, report in current_reports(reports).items():
         rules = rules_of(report)

@@ -145,15 +145,8 @@ def _not_reported(title: str, brokers: Collection[int]) -> HealthCheck:
 
 
 def current_reports(reports: Reports) -> dict[int, DescribeHealthResponse]:
-    """Return the brokers' health reports, except missing ones and those in an older format.
-
-    Brokers of older releases send reports that lack some fields.
-    """
-    return {
-        node: report
-        for node, report in sorted(reports.items())
-        if report is not None and report.broker_id >= 0
-    }
+    """Return the brokers' health reports, except missing ones."""
+    return {node: report for node, report in sorted(reports.items()) if report is not None}
 
 
 # -- brokers --------------------------------------------------------------------------------

@@ -33,8 +33,7 @@ _KEY: Final = "now"
 _FAILING_ROUNDS: Final = 2
 ERROR_CHARACTERS: Final = 200
 
-# Release 0.9.0 clears an alarm whose rule it lacks. If it lacked the metric too, it would omit the
-# broker, and PagerDuty would not find the incident. So these rules are stored with a metric it has.
+# Release 1.0.0 stored the alarms of these rules with this metric instead of their own.
 _STAND_IN: Final = "setting_not_applied"
 _METRIC_OF_RULE: Final = {
     kind.replace("_", "-"): kind.value for kind, each in MEANINGS.items() if not each.from_console
@@ -191,7 +190,7 @@ class AlarmState:
         """
         if self._store.is_writable:
             try:
-                await self._store.put(_KEY, new.snapshot.map(_as_stored), new.version)
+                await self._store.put(_KEY, new.snapshot, new.version)
             except KafkaError as error:
                 if error.code == ErrorCode.INVALID_UPDATE_VERSION:
                     return False
@@ -202,12 +201,6 @@ class AlarmState:
                 return True
         self._unsaved = new
         return True
-
-
-def _as_stored(alarm: Alarm) -> Alarm:
-    if alarm.figure != _METRIC_OF_RULE.get(alarm.rule):
-        return alarm
-    return msgspec.structs.replace(alarm, figure=_STAND_IN)
 
 
 def _as_loaded(alarm: Alarm) -> Alarm:

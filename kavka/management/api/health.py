@@ -64,7 +64,6 @@ async def _visible_part(
     names_topics = report.dead_letter_problems or report.damaged_places or report.truncated_places
     as_user = DescribeHealthResponse()
     if names_topics and "DESCRIBE" in operations:
-        # A broker before 0.8.0 does not report on a user's behalf.
         as_user = await read_report(call.cluster, node) or as_user
     visible.dead_letter_problems = as_user.dead_letter_problems
     visible.damaged_places = as_user.damaged_places

@@ -181,8 +181,7 @@ async def save_users(
     if absent:
         warnings.append(
             tr(
-                "Broker %(ids)s is down. It takes the list when it returns, unless it runs a "
-                "release before 0.8.0",
+                "Broker %(ids)s is down. It takes the list when it returns",
                 ids=", ".join(map(str, absent)),
             )
         )

@@ -18,7 +18,6 @@ from kavka.runtime.platform import (
     ProcessHandle,
     groups_of,
     lock_file,
-    stop_signal_for,
 )
 from kavka.runtime.texts import tr
 
@@ -43,9 +42,8 @@ class SupervisedProcess:
         self._handle.send_signal(number)
 
     def ask_to_stop(self) -> None:
-        """Request a clean stop. An adopted process may be of a release that SIGHUP kills."""
-        is_adopted = self._child is None
-        self.signal(stop_signal_for(self.pid, signal.SIGTERM if is_adopted else SIGHUP))
+        """Request a clean stop. SIGTERM would force the exit if a reboot has sent it too."""
+        self.signal(SIGHUP)
 
     async def ended(self) -> str:
         """Wait for the process to exit, and return a message such as "exit status 1"."""

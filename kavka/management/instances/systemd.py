@@ -36,7 +36,7 @@ ConditionPathExists={str(folder).replace("%", "%%")}
 User={os_user_name()}
 Environment={_quoted(*variables)}
 ExecStart={command} run {target}
-# A failure is ignored, because the supervisor keeps trying, and 0.8.0 lacks this command.
+# A failure is ignored, because the supervisor keeps trying.
 ExecStartPost=-{command} wait {target} --supervisor $MAINPID
 TimeoutStartSec=infinity
 Restart=on-failure

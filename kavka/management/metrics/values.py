@@ -313,7 +313,7 @@ def _traffic(
 def _mean_latency(earlier: BrokerReading, reading: BrokerReading, key: int) -> float | None:
     """Return the mean latency in ms of the requests with API key ``key`` between two readings.
 
-    Returns None if there were no such requests, or if a broker before 0.8.0 timed none of them.
+    Returns None if there were no such requests.
     """
 
     def totals(counted: BrokerReading) -> tuple[int, int]:
@@ -321,8 +321,6 @@ def _mean_latency(earlier: BrokerReading, reading: BrokerReading, key: int) -> f
         return next(((each.time_us, each.count) for each in apis), (0, 0))
 
     (time_then, count_then), (time_now, count_now) = totals(earlier), totals(reading)
-    if time_now == time_then:
-        return None
     return _ratio((time_now - time_then) / _PER_MILLISECOND, count_now - count_then, 1.0)
 
 

@@ -66,8 +66,8 @@ class Export(msgspec.Struct, forbid_unknown_fields=True, rename={"since": "from"
     since: _Time | None = None
     until: _Time | None = None
     committed: bool = False
-    key_deserializer: str | msgspec.UnsetType | None = msgspec.UNSET
-    value_deserializer: str | msgspec.UnsetType | None = msgspec.UNSET
+    key_deserializer: str | None = None
+    value_deserializer: str | None = None
 
     @property
     def deserializers(self) -> tuple[str | None, str | None]:
@@ -75,10 +75,6 @@ class Export(msgspec.Struct, forbid_unknown_fields=True, rename={"since": "from"
         return self.key_deserializer or None, self.value_deserializer or None
 
     def __post_init__(self) -> None:
-        # Leave empty deserializer fields unset, so that they are not stored with the task. Older
-        # releases, which do not know these fields, can then still read the task.
-        self.key_deserializer = self.key_deserializer or msgspec.UNSET
-        self.value_deserializer = self.value_deserializer or msgspec.UNSET
         try:
             decoder = decoder_for(*self.deserializers)
         except KafkaError as error:

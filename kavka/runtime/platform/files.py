@@ -323,18 +323,11 @@ def lock_against_brokers(fd: int) -> bool:
 
     On Linux this takes an open file description (OFD) lock. An OFD lock excludes both a Kafka
     broker, whose JVM uses a POSIX lock, and another Kavka broker, even in this process.
-
-    A Kavka 0.1 broker may hold only a ``flock``, which an OFD lock does not detect. This function
-    therefore tries a ``flock`` first. It releases the ``flock`` before taking the OFD lock, because
-    the two locks would conflict on NFS and SMB.
     """
+    if not LINUX:
+        return lock_file(fd)  # on macOS and the BSDs, a flock conflicts with POSIX locks as well
+    assert _fcntl is not None
     try:
-        if not lock_file(fd):
-            return False
-        if not LINUX:
-            return True  # on macOS and the BSDs, a flock conflicts with POSIX locks as well
-        assert _fcntl is not None
-        _fcntl.flock(fd, _fcntl.LOCK_UN)
         try:
             # A struct flock for the whole file: all fields after l_type are zero.
             _fcntl.fcntl(fd, _F_OFD_SETLK, struct.pack("h62x", _fcntl.F_WRLCK))

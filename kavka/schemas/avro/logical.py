@@ -9,7 +9,6 @@ from decimal import Context, Decimal, Inexact, InvalidOperation
 from typing import Any, Final
 from uuid import UUID
 
-from kavka.runtime.times import from_iso
 from kavka.schemas.avro.model import Type
 from kavka.schemas.errors import InvalidRecord, show
 
@@ -119,7 +118,7 @@ def _decimal_bytes(avro: Type, value: Decimal | str | float) -> bytes:
 def _parse_time_of_day(text: str) -> time:
     if text.removeprefix("T").startswith("24"):
         raise ValueError("a day ends before 24:00")  # Python would read it as 00:00
-    return from_iso(time, text)
+    return time.fromisoformat(text)
 
 
 def _moment_number(logical: str, value: Any) -> Any:
@@ -129,7 +128,7 @@ def _moment_number(logical: str, value: Any) -> Any:
         return (day - _EPOCH.date()).days if is_day else value
     family, _, unit = logical.rpartition("-")
     if isinstance(value, str):
-        value = _parse_time_of_day(value) if family == "time" else from_iso(datetime, value)
+        value = _parse_time_of_day(value) if family == "time" else datetime.fromisoformat(value)
     if family == "time" and isinstance(value, time):
         value = datetime.combine(_EPOCH, value)
     elif family == "time" or not isinstance(value, datetime):

@@ -45,7 +45,7 @@ def locking(request, monkeypatch):
 
 
 def jvm_can_lock(directory):
-    """Try the POSIX lock of ``FileChannel.tryLock``, which Kavka 0.1 also needs, in a process."""
+    """Try the POSIX lock of ``FileChannel.tryLock`` in a process."""
     code = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
     done = subprocess.run([sys.executable, "-Sc", code, directory / LOCK], capture_output=True)
     assert done.returncode == 0 or b"BlockingIOError" in done.stderr
@@ -70,10 +70,9 @@ def test_a_rejected_broker_in_the_same_process_does_not_release_the_lock(tmp_pat
     lock.release()
 
 
-@pytest.mark.parametrize("call", ["flock", "lockf"])
-def test_either_lock_of_kavka_0_1_excludes_this_version(tmp_path, call):
+def test_kafkas_lock_excludes_kavka(tmp_path):
     with (tmp_path / LOCK).open("w") as file:
-        getattr(fcntl, call)(file, fcntl.LOCK_EX)
+        fcntl.lockf(file, fcntl.LOCK_EX)
         with pytest.raises(LogDirectoryError, match="another broker is using"):
             DirectoryLock(FS, str(tmp_path))
 

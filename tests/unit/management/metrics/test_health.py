@@ -139,9 +139,8 @@ def test_registered_brokers_that_do_not_respond_lose_their_roles() -> None:
     }
 
 
-@pytest.mark.parametrize("missing", [None, DescribeHealthResponse()], ids=["denied", "older"])
-def test_a_broker_without_a_full_report_makes_health_unknown(missing) -> None:
-    observed = facts({**ALL, 2: missing})
+def test_a_broker_without_a_report_makes_health_unknown() -> None:
+    observed = facts({**ALL, 2: None})
     assert assess(observed).state == "unknown"
     assert not_ok(observed).keys() >= {"zookeeper", "capacity", "producers"}
 

@@ -159,17 +159,6 @@ def test_a_history_of_kavka_0_9_is_continued_within_its_row(path: str) -> None:
         assert_whole(history, 0, start, start + HOUR)
 
 
-def test_pending_points_survive_the_cleanup_of_an_older_release(path, history) -> None:
-    start = last_hour()
-    history.add(start, topics(1, start))
-    with closing(sqlite3.connect(path, isolation_level=None)) as old:
-        old.execute("DELETE FROM series WHERE id NOT IN (SELECT series FROM points)")
-        old.execute("INSERT INTO series (figure, key) VALUES ('group_msgs', '[]')")
-    with closing(History(path)) as again:
-        assert again.points("group_msgs", (), start, start + 60)[1] == [(start, None)]
-        assert again.points("topic_messages", ("t0",), start, start + 60)[1] == [(start, start)]
-
-
 def record_hour(path: str, start: int) -> None:
     with closing(History(path)) as history:
         for minute in range(start, start + HOUR, 60):

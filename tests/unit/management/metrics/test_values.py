@@ -121,9 +121,3 @@ def test_the_brokers_cpu_usage_is_independent_of_the_hosts() -> None:
         found = values(reading(before), reading(now))
         assert found["broker_event_loop_usage"] == {("1",): percent}
         assert found["broker_cpu_usage"] == {("1",): 25}
-
-
-def test_requests_that_an_older_broker_did_not_time_have_no_latency() -> None:
-    before, now = broker(100.0, counted=10), broker(102.0, counted=30)
-    now.counted.apis[0].time_us = before.counted.apis[0].time_us
-    assert "broker_produce_mean" not in values(reading(before), reading(now))

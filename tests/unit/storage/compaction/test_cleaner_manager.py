@@ -300,7 +300,7 @@ def test_a_log_is_not_compacted_during_a_move(tmp_path: Path) -> None:
         await until(lambda: manager.directory_of(A) is not to)
         moved = need(manager, A)
         assert moved.bounds.value == bounds == Bounds(clean_to=100)
-        assert Path(moved.directory, "compaction-bounds").read_text() == "0 100\n"
+        assert Path(moved.directory, "compaction-bounds").read_text() == "0 100 0 0\n"
 
     disks.run(work)
 

@@ -534,7 +534,7 @@ def test_a_cluster_with_an_older_broker_rejects_the_setting(monkeypatch):
             )
             cluster.stop(2)
             cluster.start(2)
-        with pytest.raises(KafkaError, match=r"need Kavka 0\.7\.0 .* upgrade broker 2$"):
+        with pytest.raises(KafkaError, match=r"need Kavka .* replace broker 2$"):
             cluster.configure_group("workers", {TOPIC_NAME: "dlq.jobs"})
         cluster.configure_group("workers", {TOPIC_NAME: ""})
         cluster.stop(2)
