@@ -39,6 +39,7 @@ from kavka.protocol.messages.k30007_describe_health import (
     ZooKeeperState,
 )
 from kavka.protocol.topics import FACTOR_SETTINGS
+from kavka.replication.replicas.isr_writer import MAX_DELAY_SECONDS
 from kavka.runtime.clock_jumps import GuardedClock
 from kavka.storage.loading.lost_head import accepted_head
 from kavka.storage.log.damage import damage_in
@@ -54,6 +55,7 @@ _PLACES_MAX: Final = 20
 _REPLICAS_MAX: Final = 1_000
 _RANGES_MAX: Final = 5  # per partition
 _BUSIEST_CLIENTS: Final = 3
+_METADATA_AGE_SECONDS: Final = MAX_DELAY_SECONDS + 30  # an ISR's announcement, and a slow client
 
 
 async def handle(
@@ -294,7 +296,12 @@ def _is_short(partition: "Partition") -> bool:
 
 
 def _is_expanded(broker: "Broker", partition: "Partition") -> bool:
-    """Return whether a follower has joined the ISR since the controller's last update."""
+    """Return whether a follower has joined the ISR, and a client's metadata may not show it.
+
+    The client has read its metadata before this report, and perhaps from another broker.
+    """
+    if broker.clock.monotonic() - partition.isr.expanded_at < _METADATA_AGE_SECONDS:
+        return True
     announced = broker.metadata.partition(partition.topic, partition.index)
     if announced is None or announced.zk_version >= partition.isr.partition_epoch:
         return False

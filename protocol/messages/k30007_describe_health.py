@@ -139,7 +139,7 @@ class DescribeHealthResponse(Message, key=30_007, versions=(0, 0), flexible=0):
     clock_jump_ms: int = int64(tag=13)  # the forward jump that deletion by age ignores
     configured_factors: list[ConfiguredFactor] = array(ConfiguredFactor, tag=14)
     machine: str = string(tag=15)  # broker.machine, or else the inter-broker host
-    expanded_isrs: list[ShortIsr] = array(ShortIsr, tag=16)  # not in the metadata yet; may be full
+    expanded_isrs: list[ShortIsr] = array(ShortIsr, tag=16)  # metadata may lag; may be full
     truncated_bytes: int = int64(tag=20)  # of all records that truncations have set aside
     truncated_partitions: int = int32(tag=21)  # partitions in which some of them were committed
     truncated_places: list[str] = array(string, tag=22)  # where the first of those records are

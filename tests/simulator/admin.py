@@ -1,9 +1,12 @@
 """Admin requests to a simulated cluster."""
 
+from kavka.client.connection import ClusterClient
 from kavka.protocol.messages import k19_create_topics as k19
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.messages import k37_create_partitions as k37
 from kavka.protocol.messages import k45_alter_partition_reassignments as k45
+from kavka.wire_client import BrokerClient
+from tests.simulator.network import PORT, host_of
 
 
 def create(cluster, name, *assignment, factor=-1):
@@ -47,3 +50,10 @@ def reassign(cluster, replicas, version=0, **options):
     response_class = k45.AlterPartitionReassignmentsResponse
     response = cluster.call(cluster.controller(), request, response_class, version)
     return response.responses[0].partitions[0].error_code
+
+
+def client_of(number):
+    def connect(address):
+        return BrokerClient.connect(address, "admin", request_timeout=30, connect_timeout=5)
+
+    return ClusterClient([(host_of(number), PORT)], connect)

@@ -10,29 +10,19 @@ from kavka.client.admin import reassignment
 from kavka.client.admin.statistics import read_report
 from kavka.client.admin.throttles import REPLICAS
 from kavka.client.admin.topics import list_topics
-from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.health import assess
 from kavka.client.diagnostics.health_checks import Facts
 from kavka.management.tasks import reassignment as task
 from kavka.management.tasks.job import TaskFailure
 from kavka.protocol.errors import ErrorCode
 from kavka.replication.replicas import move_progress
-from kavka.wire_client import BrokerClient
-from tests.simulator.admin import reassign
+from tests.simulator.admin import client_of, reassign
 from tests.simulator.agreement import stored_config
 from tests.simulator.cluster import TP, Cluster
-from tests.simulator.network import PORT, host_of
 from tests.simulator.replacements import unsynced_offsets, watching_replacements
 from tests.simulator.steps import OLD_PROTOCOL, kill, pass_time, produce, start, state
 
 pytestmark = pytest.mark.simulator
-
-
-def client_of(number):
-    def connect(address):
-        return BrokerClient.connect(address, "admin", request_timeout=30, connect_timeout=5)
-
-    return ClusterClient([(host_of(number), PORT)], connect)
 
 
 def with_two_in_sync(**settings):
