@@ -1,9 +1,10 @@
 """Reader and writer for Java ``.properties`` files, compatible with ``java.util.Properties``.
 
-Java always reads Latin-1. This module also detects UTF-16 and UTF-32, which Windows tools write,
-and decodes each line as UTF-8 if it is valid.
+Java always reads Latin-1. This module reads a line as UTF-8 if it is valid, because that is how
+editors save it today.
 """
 
+import codecs
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -26,11 +27,19 @@ class PropertiesError(ValueError):
 
 
 def decode(data: bytes) -> str:
-    """Detect the encoding of a file and decode it. Raises PropertiesError for binary data."""
+    """Return the text of a properties file. Raises PropertiesError for UTF-16 or binary data."""
     try:
-        return text_files.decode(data, "latin-1")
+        text_files.require_no_zero_byte(data)
     except text_files.TextError as error:
         raise PropertiesError(str(error)) from None
+    return "\n".join(map(_decode_line, data.removeprefix(codecs.BOM_UTF8).split(b"\n")))
+
+
+def _decode_line(line: bytes) -> str:
+    try:
+        return line.decode()
+    except UnicodeDecodeError:
+        return line.decode("latin-1")
 
 
 def parse(text: str) -> list[Property]:

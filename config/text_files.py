@@ -1,39 +1,16 @@
-"""Reading text files and streams in the encodings of common editors, shells and spreadsheets.
+"""Reading users' text files, which are UTF-8 with an optional byte order mark."""
 
-Notepad may add a byte order mark (BOM), Windows PowerShell redirects output as UTF-16, and Excel
-writes CSV in the system's code page with the region's list separator.
-"""
-
-import codecs
-import io
-import locale
 import re
 import sys
-from collections.abc import Container, Iterable, Iterator
+from collections.abc import Iterable
 from os import PathLike
-from typing import TYPE_CHECKING, Final, NamedTuple
-
-from kavka.runtime import platform
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from msgspec import Raw
 
-
-_BOMS: Final = (  # UTF-32 first: its little-endian BOM starts with UTF-16's
-    (codecs.BOM_UTF32_LE, "utf-32-le"),
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-    (codecs.BOM_UTF8, "utf-8"),
-)
-_BOM: Final = "\ufeff"
 _FILE_BYTES_MAX: Final = 256 * 1024 * 1024
 _SECRET_BYTES_MAX: Final = 1024 * 1024
-_SEPARATORS: Final = ",;\t|"
-# Excel's optional first line
-_SEPARATOR_HINT: Final = re.compile(r'sep=([^"\r\n])\r?\n', re.IGNORECASE)
-_QUOTED: Final = re.compile(r'"[^"]*"')
-_SAMPLE_LINES: Final = 50
 _ENTRY_SHOWN: Final = 100  # characters
 
 
@@ -61,31 +38,26 @@ def read_text(path: str | PathLike[str], limit: int = _FILE_BYTES_MAX) -> str:
     return decode(read_bytes(path, limit))
 
 
-def decode(data: bytes, code_page: str | None = None) -> str:
-    """Detect the encoding of ``data``, and return its text without a BOM. Raises TextError.
-
-    A line that is not valid UTF-8 is decoded with ``code_page``. The default is the system's code
-    page on Windows, and Windows-1252 elsewhere. Line ends are kept.
-    """
-    if code_page is None:
-        code_page = locale.getencoding() if platform.WINDOWS else "cp1252"
-    data = _as_utf8(data)
+def decode(data: bytes) -> str:
+    """Return the text of a file, without its byte order mark. Raises TextError."""
     try:
-        return data.decode()
-    except UnicodeDecodeError:  # decode line by line, so that valid UTF-8 lines stay intact
-        return "\n".join(_decode_line(line, code_page) for line in data.split(b"\n"))
+        text = data.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise TextError(f"line {line} is not UTF-8; save the file as UTF-8") from None
+    require_no_zero_byte(data)
+    return text
+
+
+def require_no_zero_byte(data: bytes) -> None:
+    """Raise TextError for UTF-16 and binary data, which can be valid as UTF-8 and as Latin-1."""
+    if b"\0" in data:
+        raise TextError("it has a zero byte, as UTF-16 does; save the file as UTF-8")
 
 
 def first_line(data: bytes) -> str:
-    """Return the first line of a file that holds a password or token. Raises TextError.
-
-    Unlike :func:`decode`, this function does not fall back to a code page for invalid UTF-8,
-    because the wrong code page would silently produce a different password.
-    """
-    try:
-        return re.split(rb"[\r\n]", _as_utf8(data), maxsplit=1)[0].decode()
-    except UnicodeDecodeError:
-        raise TextError("it is not UTF-8") from None
+    """Return the first line of a file that holds a password or token. Raises TextError."""
+    return decode(re.split(rb"[\r\n]", data, maxsplit=1)[0])
 
 
 def read_secret(path: str | PathLike[str]) -> str:
@@ -96,131 +68,7 @@ def read_secret(path: str | PathLike[str]) -> str:
     """
     if path != "-":
         return first_line(read_bytes(path, _SECRET_BYTES_MAX))
-    data = sys.stdin.buffer.readline(_SECRET_BYTES_MAX)
-    if _wide_encoding(data):  # the line may end within a character
-        data += sys.stdin.buffer.read(_SECRET_BYTES_MAX)
-    return first_line(data)
-
-
-def _as_utf8(data: bytes) -> bytes:
-    """Convert UTF-16 and UTF-32 to UTF-8, and remove the BOM. Raises TextError for binary data."""
-    if encoding := _wide_encoding(data):
-        try:
-            data = data.decode(encoding).encode()
-        except UnicodeDecodeError:
-            raise TextError("it looks like UTF-16 but cannot be decoded") from None
-    if b"\0" in data:
-        raise TextError("it is not a text file; save it as UTF-8")
-    return data.removeprefix(codecs.BOM_UTF8)
-
-
-def _wide_encoding(data: bytes) -> str | None:
-    """Return the name of the encoding if ``data`` is UTF-16 or UTF-32, and otherwise None.
-
-    Both are recognized by their BOM. UTF-16 is also recognized by a zero byte in the first
-    character.
-    """
-    encoding = _marked_encoding(data)
-    if encoding is None and len(data) > 1 and 0 in data[:2]:
-        return "utf-16-le" if data[0] else "utf-16-be"
-    return None if encoding == "utf-8" else encoding
-
-
-def _marked_encoding(data: bytes) -> str | None:
-    return next((encoding for mark, encoding in _BOMS if data.startswith(mark)), None)
-
-
-def _decode_line(data: bytes, code_page: str) -> str:
-    try:
-        return data.decode()
-    except UnicodeDecodeError:
-        try:
-            return data.decode(code_page)
-        except UnicodeDecodeError:
-            raise TextError("its encoding is unknown; save it as UTF-8") from None
-
-
-class StreamConverter:
-    """Incremental converter to UTF-8 for a stream that starts with a BOM.
-
-    A stream without a BOM passes through unchanged, so it may hold binary data.
-    """
-
-    def __init__(self) -> None:
-        self._start: bytes | None = b""  # the first bytes, until it is known whether they are a BOM
-        self._decoder: codecs.IncrementalDecoder | None = None
-
-    def convert(self, chunk: bytes) -> bytes:
-        """Convert the next chunk. Pass an empty chunk at the end. Raises TextError.
-
-        An empty result does not mean that the stream has ended.
-        """
-        is_last = not chunk
-        if self._start is not None:
-            chunk = self._start + chunk
-            if not is_last and any(mark != chunk and mark.startswith(chunk) for mark, _ in _BOMS):
-                self._start = chunk
-                return b""
-            self._start = None
-            if encoding := _marked_encoding(chunk):
-                chunk = chunk.removeprefix(_BOM.encode(encoding))
-                if encoding != "utf-8":
-                    self._decoder = codecs.getincrementaldecoder(encoding)()
-        if self._decoder is None:
-            return chunk
-        try:
-            return self._decoder.decode(chunk, is_last).encode()
-        except UnicodeDecodeError:
-            raise TextError("it looks like UTF-16 but cannot be decoded") from None
-
-
-class Row(NamedTuple):
-    """Row of a table, with the 1-based number of the line on which it starts."""
-
-    line: int
-    cells: list[str]
-
-
-def rows(text: str, exact: Container[str] = ()) -> Iterator[Row]:
-    """Parse a table whose cells are separated by commas, semicolons, tabs or ``|``.
-
-    Empty rows are skipped. Spaces around cells are removed, and so are empty cells at the end of a
-    row. Use this function for names and numbers, but not for the contents of Kafka records, which
-    it could change. A cell that is in ``exact`` keeps its spaces. Raises TextError.
-    """
-    import csv
-
-    hint = _SEPARATOR_HINT.match(text)
-    lines = io.StringIO(text[hint.end() :] if hint else text, newline="")
-    delimiter = hint[1] if hint else separator_of(text)
-    reader = csv.reader(lines, delimiter=delimiter, skipinitialspace=True)
-    line = first = 2 if hint else 1
-    try:
-        for raw in reader:
-            cells = [cell if cell in exact else cell.strip() for cell in raw]
-            while cells and not cells[-1]:
-                cells.pop()
-            if cells:
-                yield Row(line, cells)
-            line = first + reader.line_num
-    except csv.Error as error:
-        raise TextError(f"line {line} is not valid CSV ({error})") from None
-
-
-def separator_of(text: str) -> str:
-    """Guess which character separates the cells of a table.
-
-    The candidate that appears on the most lines at the start of ``text`` wins. In a tie, the
-    candidate with the most occurrences wins, and after that the comma. Quoted cells are ignored.
-    """
-    sample = _QUOTED.sub("", text[: 1 << 16]).splitlines()[:_SAMPLE_LINES]
-    return max(
-        _SEPARATORS,
-        key=lambda each: (
-            sum(each in line for line in sample),
-            sum(line.count(each) for line in sample),
-        ),
-    )
+    return first_line(sys.stdin.buffer.readline(_SECRET_BYTES_MAX))
 
 
 def json_entries[T](entries: "Iterable[Raw]", kind: type[T]) -> list[T]:

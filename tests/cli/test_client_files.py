@@ -241,10 +241,9 @@ def test_kafkas_console_consumer_takes_the_same_file(write, certs, monkeypatch, 
     )
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_saved_on_windows_works(write, encoding):
+def test_a_file_saved_on_windows_works(write):
     file = write("backslashes")
-    file.write_text(file.read_text(), encoding, newline="\r\n")
+    file.write_text(file.read_text(), "utf-8-sig", newline="\r\n")
     assert_works(consume(file))
 
 

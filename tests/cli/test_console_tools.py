@@ -410,26 +410,25 @@ def test_protobufs_standard_json():
     assert schema.decode(payload) == {"user_id": 7}
 
 
-@pytest.mark.parametrize(
-    ("values", "options", "stored", "warnings"),
-    [
-        (["SENT", "SENT"], (), [b"HCS", b"HCS"], 1),
-        (["SENT", "cGFpZA=="], (), [b"HCS", b"paid"], 0),
-        (["SENT"], ("--data-encoding", "text"), [b"SENT"], 0),
-        (["SENT"], ("--data-encoding", "base64"), [b"HCS"], 0),
-    ],
-)
-def test_import_names_the_encoding_it_assumes(
-    k, topic, tmp_path, values, options, stored, warnings
-):
-    fields = {"topic": "t", "offset": 1, "timestamp": None, "key": None}
+@pytest.mark.parametrize(("encoding", "stored"), [("text", b"SENT"), ("base64", b"HCS")])
+def test_import_asks_for_an_unclear_encoding(k, topic, tmp_path, encoding, stored):
     k.create_topic(topic, 1)
     file = tmp_path / "records.jsonl"
-    file.write_text("\n".join(json.dumps(fields | {"value": each}) for each in values))
-    done = kavka(k, "import", "--topic", topic, "--input", str(file), *options)
-    assert sorted(each.value for each in k.records(topic)) == stored
-    assert done.stderr.count("Assuming base64") == warnings
-    assert done.stderr.count("--data-encoding text") == warnings
+    file.write_text('{"topic": "t", "offset": 1, "timestamp": null, "key": null, "value": "SENT"}')
+    line = ("import", "--topic", topic, "--input", str(file))
+    refused = kavka(k, *line)
+    assert refused.returncode == 1 and "--data-encoding text" in refused.stderr
+    kavka(k, *line, "--data-encoding", encoding)
+    assert [each.value for each in k.records(topic)] == [stored]
+
+
+def test_import_names_what_it_ignores_or_doubts(k, topic, tmp_path):
+    k.create_topic(topic, 1)
+    file = tmp_path / "records.csv"
+    file.write_text("Timestamp;Value;Note\n1769846400;a;b\n")
+    warnings = kavka(k, "import", "--topic", topic, "--input", str(file), "--dry-run").stderr
+    assert warnings.count("unknown columns: Note") == 1
+    assert "1769846400 looks like seconds" in warnings
 
 
 def test_a_delivery_timeout_of_zero_means_no_limit(k, topic):

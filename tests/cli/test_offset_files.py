@@ -17,7 +17,7 @@ def test_a_reset_takes_effect_or_fails(broker: BrokerProcess, topic: str, tmp_pa
     nothing = kavka(broker, *reset, "--all-topics", "--to-earliest", "--execute")
     assert nothing.returncode == 1 and "nothing to reset" in nothing.stderr
 
-    file.write_text(f"Topic;Partition;Offset\r\n{topic};0;0\r\n", "utf-16")
+    file.write_text(f"Topic;Partition;Offset\r\n{topic};0;0\r\n", "utf-8-sig")
     assert kavka(broker, *from_file).returncode == 0
     exported = kavka(broker, *reset, "--all-topics", "--to-current", "--export")
     assert exported.stdout.replace('"', "") == f"{topic},0,0\n"

@@ -120,6 +120,6 @@ def test_an_export_applies_the_time_range_and_deserializers(
 def test_produce_accepts_a_broker_list_and_a_file_from_windows(broker: BrokerProcess) -> None:
     target = new_topic(broker, 1)
     line = ["produce", "--broker-list", broker.bootstrap, "--topic", target]
-    data = "größe\r\nzwei\r\n".encode("utf-16")
+    data = "größe\r\nzwei\r\n".encode("utf-8-sig")
     subprocess.run([sys.executable, "-m", "kavka", *line], input=data, check=True, timeout=120)
     assert [each.value.decode() for each in read(broker, target)] == ["größe", "zwei"]

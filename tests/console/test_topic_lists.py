@@ -56,6 +56,21 @@ def test_the_page_imports_all_lines_or_none(browser: Browser) -> None:
     assert len(browser.get(f"{TOPICS}/by-page").json["partitions"]) == 2
 
 
+def test_ignored_columns_are_named(browser: Browser) -> None:
+    text = "Our topics\n\nName;Owner;Retention ms\nowned;Ann;7.200.000\n"
+    assert decode_topics(text.encode()) == [TopicDefinition("owned", retention_ms=7_200_000)]
+    response = upload(browser, f"{TOPICS}:import?dry_run=true", file=text)
+    assert "Ignoring unknown columns: Owner" in response.json["warnings"]
+    page = "/topics:transfer"
+    token = re.findall(r'name="form_token" value="([^"]+)"', browser.get(page).text)[0]
+    assert "unknown columns: Owner" in upload(browser, page, form_token=token, file=text).text
+
+
+def test_a_list_must_be_utf8() -> None:
+    with pytest.raises(ValueError, match="Save the file as UTF-8"):
+        decode_topics("name\na\n".encode("utf-16"))
+
+
 def test_yaml_has_the_same_content_as_json() -> None:
     yaml = require_module("yaml")
     for topics in (LISTED, []):
@@ -67,7 +82,7 @@ def test_yaml_has_the_same_content_as_json() -> None:
 def test_a_list_saved_by_a_spreadsheet_is_read() -> None:
     text = "Name;Partitions;synchronous_flush\r\n'-a;3;TRUE\r\n\r\nb;;\r\n"
     expected = [TopicDefinition("-a", 3, synchronous_flush=True), TopicDefinition("b")]
-    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+    for encoding in ("utf-8", "utf-8-sig"):
         assert decode_topics(text.encode(encoding)) == expected
     assert b"\n'-listed," in encode_topics(LISTED, "csv")
 
@@ -75,12 +90,15 @@ def test_a_list_saved_by_a_spreadsheet_is_read() -> None:
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
-        ("orders,3", "first line must name"),
+        ("orders,3", "needs a header"),
         ("name\n", "no topics"),
+        ("```csv\nname\na\n```", "Topic ```: .* other than ASCII"),
         ("name\na\na", "listed twice"),
         ("name,partitions\na,3,1", "Line 2: it has more cells"),
         ("name,partitions\na,0", r"Line 2: .*\(partitions\)"),
-        ("name,colour\na,red", "unknown field `colour`"),
+        ("name,replication factor\na,3", "resembles replicas"),
+        ("name,cleanup_policy\na,compact", "cleanup_policy is a topic setting"),
+        ("\nname;retention_ms\na;1.000", "Line 3: the retention_ms '1.000' may have a fraction"),
         ("name,partitions\na,3\nb,4\nTotal,7", "Line 4: Total looks like a spreadsheet's sum"),
         ('[{"name": "a"}, {"name": "b", "partitions": 0}]', 'entry 2, {"name": "b"'),
         ("- name: a", "YAML cannot be imported"),

@@ -116,9 +116,25 @@ def test_confluent_kafka_reads_what_produce_wrote(broker, sample):
     assert bool(record.headers) == bool(sample.message)
 
 
+@pytest.mark.parametrize(
+    ("name", "text", "error", "count"),
+    [
+        ("end", '{"a":1}\r\n{"a":2}\r\n\r\n \r\n', "", 2),
+        ("middle", '{"a":1}\n\n\n{"a":2}\n', "Line 2: Value: invalid JSON", 1),
+    ],
+)
+def test_produce_skips_only_final_blank_lines(broker, name, text, error, count):
+    topic = f"blank-{name}"
+    write(broker, topic, [])
+    options = ("--topic", topic, "--value-schema", "--property", f"value.schema={avro('a')}")
+    done = kavka(broker, "produce", *options, *CREDENTIALS, stdin=text)
+    assert done.returncode == bool(error) and error in done.stderr
+    assert len(read(broker, topic)) == count
+
+
 def test_produce_registers_key_and_value_schemas(broker, as_admin, tmp_path):
     write(broker, "registered", [])
-    (tmp_path / "value.avsc").write_text(avro("a"), "utf-16")
+    (tmp_path / "value.avsc").write_text(avro("a"), "utf-8-sig")
     options = ["--topic", "registered", *CREDENTIALS]
     options += ["--line-reader", "io.confluent.kafka.formatter.AvroMessageReader"]
     for each in ('key.schema="long"', f"value.schema.file={tmp_path}/value.avsc", "parse.key=true"):
@@ -172,7 +188,7 @@ def test_schemas_commands(as_admin, tmp_path):
         (tmp_path / name).write_text(text, encoding)
         return tmp_path / name
 
-    required = file("2.txt", avro("a", {"name": "b", "type": "int"}), "utf-16")
+    required = file("2.txt", avro("a", {"name": "b", "type": "int"}))
     assert "version 1 of c/d" in schemas("register", "c/d", file("1.avsc", avro("a"), "utf-8-sig"))
     assert "cannot read data of version 1" in schemas("check", "c/d", required, status=1)
     assert "line 1, column 2" in schemas("register", "c/d", file("3.json", "{"), status=1)

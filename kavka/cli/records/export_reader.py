@@ -1,13 +1,11 @@
 """Readers for the files that ``kavka export`` writes, and for the output of ``consume --json``.
 
 The readers stream, so a file of any size takes little memory. They accept a text file that another
-program has saved again with a different encoding, separator or line end. If the data of a record is
-invalid, they raise an error instead of guessing what was meant. An error at the end of a file
-can concern earlier records, so read the whole file before using any.
+program has saved again with a different separator or line end. If the data of a record is
+invalid, they raise an error instead of guessing what was meant.
 """
 
 import binascii
-import codecs
 import csv
 import io
 import json
@@ -15,7 +13,7 @@ import re
 import tarfile
 from base64 import b64decode
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, islice
 from typing import IO, Annotated, Any, Final, Literal, NamedTuple
 
@@ -23,9 +21,9 @@ import msgspec
 
 from kavka.client.consumer.batches import Fetched, split_batches
 from kavka.client.consumer.found import Outcome
+from kavka.client.csv_tables import Layout, Table, TableError, Warn, whole_number
 from kavka.client.producer import ProducerRecord
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
-from kavka.config.text_files import separator_of
 from kavka.management.tasks.formats import (
     COLUMNS,
     JsonData,
@@ -40,12 +38,13 @@ from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.records.batch import LOG_OVERHEAD, NO_PRODUCER_ID, crc_ok, iter_batches
 from kavka.protocol.records.record import INT64_MAX, INT64_MIN
 
-_TITLE_LINES: Final = 20  # lines that may precede the header row of a CSV file
+_HEAD_LINES: Final = 20  # the first text among these tells JSON Lines from CSV
 _CELL_BYTES_MAX: Final = 2**31 - 1
 _TAR_MAGIC: Final = slice(257, 262)
 _GZIP_MAGIC: Final = b"\x1f\x8b"
 _SEGMENT_NAME: Final = re.compile(r"(?:.*/)?[^/]+-(\d{1,9})/(\d{20})\.log")
-_IGNORED_COLUMNS: Final = ("", "decoded_key", "decoded_value")
+_LAYOUT: Final = Layout((*COLUMNS, "decoded_key", "decoded_value"), ("value",), is_exact=True)
+_NEEDED_CELLS: Final = frozenset(COLUMNS) - {"headers", "transaction"}  # a short row is cut off
 _OUTCOMES: Final[Mapping[str, Outcome | None]] = {
     "": None,
     "committed": "committed",
@@ -55,10 +54,8 @@ _OUTCOMES: Final[Mapping[str, Outcome | None]] = {
 }
 _CONSUME_FIELDS: Final = ("topic", "partition", "offset", "timestamp", "key", "value", "headers")
 """The first fields of every line that ``kavka consume --json`` writes, in their order."""
-_WORD_CHARACTERS: Final = 8  # a word this short may decode to text by chance, as "SENT" does
 
 DataEncoding = Literal["text", "base64"]
-Warn = Callable[[str], object]
 
 
 class ExportError(ValueError):
@@ -82,9 +79,9 @@ def read_export(
 ) -> Iterator[ExportedRecord]:
     """Yield the records of an export file in any of the export formats. Raises ExportError.
 
-    ``file`` must be seekable, and is read from its start. A text file must be UTF-8 or UTF-16,
-    unless ``encoding`` is given. ``data_encoding`` says what the strings of a JSON Lines file hold.
-    If that has to be assumed, ``warn`` gets a message at the end of the file.
+    ``file`` must be seekable, and is read from its start. A text file must be UTF-8, unless
+    ``encoding`` is given. ``data_encoding`` says what the strings of a JSON Lines file hold.
+    ``warn`` is told which parts of a CSV file are ignored.
     """
     file.seek(0)
     start = file.read(tarfile.BLOCKSIZE)
@@ -94,22 +91,12 @@ def read_export(
         return _read_segments(file)
     if start.startswith(_GZIP_MAGIC):
         raise ExportError("it is compressed; unpack it with gunzip first")
-    return _read_text(file, encoding or _encoding_of(start), data_encoding, warn)
+    return _read_text(file, encoding or "UTF-8", data_encoding, warn)
 
 
 def _reject_data_encoding(data_encoding: DataEncoding | None) -> None:
     if data_encoding is not None:
         raise ExportError("--data-encoding applies only to JSON Lines")
-
-
-def _encoding_of(start: bytes) -> str:
-    if start.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        return "utf-32"
-    if start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return "utf-16"
-    if 0 in start[:2]:  # an ASCII character in UTF-16
-        return "utf-16-le" if start[0] else "utf-16-be"
-    return "utf-8"
 
 
 def _read_text(
@@ -119,15 +106,15 @@ def _read_text(
     text = io.TextIOWrapper(file, encoding, "surrogateescape", newline="")
     try:
         lines = _checked_lines(text, encoding)
-        head = list(islice(lines, _TITLE_LINES))
+        head = list(islice(lines, _HEAD_LINES))
         first = next((line.lstrip() for line in head if line.strip()), "{")
         if first.startswith("["):
             raise ExportError("it is a JSON array; an export has one JSON object per line")
         if first.startswith("{"):
-            yield from _read_json_lines(chain(head, lines), data_encoding, warn)
+            yield from _read_json_lines(chain(head, lines), data_encoding)
         else:
             _reject_data_encoding(data_encoding)
-            yield from _read_csv(head, lines)
+            yield from _read_csv(chain(head, lines), warn)
     finally:
         if not file.closed:
             text.detach()
@@ -139,12 +126,16 @@ def _checked_lines(text: Iterable[str], encoding: str) -> Iterator[str]:
         for line in text:
             if not line.isascii():
                 line.encode()
-            yield line.removeprefix("\ufeff") if number == 1 else line
+            if number == 1:
+                if "\0" in line:  # UTF-16 without its mark is valid in many encodings
+                    raise UnicodeError
+                line = line.removeprefix("\ufeff")
+            yield line
             number += 1
     except UnicodeError:
         raise ExportError(
-            f"line {number} is not valid {encoding}; name the file's encoding, as in "
-            "--input-encoding cp1252"
+            f"line {number} is not valid {encoding}; save the file as UTF-8, or name its encoding "
+            "with --input-encoding, such as cp1252 or utf-16"
         ) from None
 
 
@@ -171,16 +162,15 @@ _LINE: Final = msgspec.json.Decoder(_Line)
 
 
 def _read_json_lines(
-    lines: Iterable[str], data_encoding: DataEncoding | None, warn: Warn
+    lines: Iterable[str], data_encoding: DataEncoding | None
 ) -> Iterator[ExportedRecord]:
-    evidence = _Base64Evidence()
     for number, text in enumerate(lines, 1):
         if text.isspace() or not text:
             continue
         place = f"line {number}"
         try:
-            line, names = _read_line(text, data_encoding)
-            is_base64 = data_encoding == "base64" if data_encoding else isinstance(line.topic, str)
+            line, encoding = _read_line(text, data_encoding)
+            is_base64 = encoding == "base64"
             record = ProducerRecord(
                 data_from_json(line.value, is_base64),
                 data_from_json(line.key, is_base64),
@@ -193,23 +183,38 @@ def _read_json_lines(
             ) from None
         except (msgspec.DecodeError, ValueError, RecursionError) as error:
             raise ExportError(f"{place} is not an exported record: {error}") from None
-        if is_base64 and not data_encoding and names[: len(_CONSUME_FIELDS)] != _CONSUME_FIELDS:
-            evidence.add(line, names, place)
+        if encoding is None and _has_strings(line):
+            raise ExportError(
+                f"{place} has a topic, but not the exact form of consume --json, so its data may "
+                "be text or base64; add --data-encoding text or --data-encoding base64"
+            )
         yield ExportedRecord(line.partition, record, line.transaction, place)
-    evidence.check(warn)
 
 
-def _read_line(text: str, encoding: DataEncoding | None) -> tuple[_Line, tuple[str, ...]]:
-    """Parse a line. Also return its field names, if they are needed to tell its encoding."""
+def _read_line(text: str, encoding: DataEncoding | None) -> tuple[_Line, DataEncoding | None]:
+    """Parse a line. Also return what its strings hold, or None if that is unclear.
+
+    An export has text and no topic. ``consume --json`` writes base64, and its fields in one order.
+    """
     try:
         line = _LINE.decode(text)
     except msgspec.DecodeError:
         pass  # the slower way below reads more, and words the error
     else:
-        if encoding is not None or line.topic is msgspec.UNSET:
-            return line, ()
+        if encoding is not None or not isinstance(line.topic, str):
+            return line, encoding or "text"
     fields = _parse_line(text.lstrip("\ufeff"))  # concatenated files have several BOMs
-    return msgspec.convert(fields, _Line), tuple(fields)
+    line = msgspec.convert(fields, _Line)
+    if encoding is not None or not isinstance(line.topic, str):
+        return line, encoding or "text"
+    is_from_consume = tuple(fields)[: len(_CONSUME_FIELDS)] == _CONSUME_FIELDS
+    return line, "base64" if is_from_consume else None
+
+
+def _has_strings(line: _Line) -> bool:
+    """Return whether the data of a line depends on what its strings hold."""
+    parts = (line.key, line.value, *(value for _, value in line.headers))
+    return any(each and isinstance(each, str) for each in parts)
 
 
 def _parse_line(text: str) -> Any:
@@ -223,102 +228,31 @@ def _parse_line(text: str) -> Any:
         return json.loads(text)
 
 
-class _Base64Evidence:
-    """Evidence that a file is edited output of ``consume --json``, and not plain text.
-
-    Being valid base64 is not enough, because a word such as "paid" is valid too.
-    """
-
-    def __init__(self) -> None:
-        self._proven: set[str] = set()
-        self._doubts: dict[str, str] = {}  # the first place, by field
-        self._assumed = ""  # the first place that only the field names mark as base64
-
-    def add(self, line: _Line, names: tuple[str, ...], place: str) -> None:
-        """Examine a line whose strings are all valid base64."""
-        # consume writes headers as pairs, and encodes all fields alike. Another program may encode
-        # only its values, so each of its fields needs its own proof.
-        is_like_consume = "headers" in names or {"offset", "timestamp", "key"} <= set(names)
-        headers = (("headers", value) for _, value in line.headers)
-        for name, data in (("key", line.key), ("value", line.value), *headers):
-            field = "any" if is_like_consume else name
-            if not data or not isinstance(data, str) or field in self._proven:
-                continue
-            decoded = b64decode(data).decode(errors="surrogateescape")
-            holds_text = "".join(decoded.split()).isprintable()
-            # No word has padding, leading zero bytes, or both of base64's symbols.
-            is_no_word = data.endswith("=") or data.startswith("AAAA") or {"+", "/"} <= set(data)
-            if is_no_word or (holds_text and len(data) > _WORD_CHARACTERS):
-                self._proven.add(field)
-            elif not (holds_text and is_like_consume):
-                self._doubts.setdefault(field, place)
-            else:
-                self._assumed = self._assumed or place
-
-    def check(self, warn: Warn) -> None:
-        """Raise ExportError if the whole file has left the encoding of a field in doubt."""
-        for field, place in self._doubts.items():
-            if field not in self._proven:
-                raise ExportError(
-                    f"{place} has data that may be text or base64; add --data-encoding text or "
-                    "--data-encoding base64"
-                )
-        if self._assumed and "any" not in self._proven:
-            warn(
-                f"Assuming base64, although the data of {self._assumed} may be text. To choose, "
-                "add --data-encoding text or --data-encoding base64"
-            )
-
-
 # -- CSV ------------------------------------------------------------------------------------
 
 
-def _read_csv(head: list[str], rest: Iterable[str]) -> Iterator[ExportedRecord]:
+def _read_csv(lines: Iterable[str], warn: Warn) -> Iterator[ExportedRecord]:
     csv.field_size_limit(_CELL_BYTES_MAX)
-    skipped, separator, columns = _header_row(head)
-    is_spaced = f"{separator} " in head[skipped - 1]  # otherwise a leading space is data
-    rows = csv.reader(
-        chain(head[skipped:], rest), delimiter=separator, skipinitialspace=is_spaced, strict=True
-    )
-    required = max(index for index, name in enumerate(columns) if name in COLUMNS[:-2]) + 1
-    number = skipped + 1
     try:
-        for cells in rows:
-            if any(map(str.strip, cells)) and _column_names(cells) != columns:
-                if len(cells) < required or any(cells[len(columns) :]):
+        table = Table(lines, _LAYOUT, warn)
+        columns = table.columns
+        if not columns:
+            raise ExportError(
+                "it is not an export: expected JSON Lines, a tar archive, or CSV with a column "
+                "named value"
+            )
+        needed = max(index for index, name in enumerate(columns) if name in _NEEDED_CELLS) + 1
+        for line, cells in table:
+            place = f"line {line}"
+            try:
+                if len(cells) < needed:
                     raise ValueError(f"it has {len(cells)} cells, and the header {len(columns)}")
-                yield _csv_record(dict(zip(columns, cells, strict=False)), f"line {number}")
-            number = skipped + rows.line_num + 1
-    except ExportError:
-        raise
-    except (csv.Error, ValueError) as error:
-        raise ExportError(f"line {number} is not an exported record: {error}") from None
-
-
-def _header_row(head: list[str]) -> tuple[int, str, list[str]]:
-    """Find the header row among the first lines of a CSV file.
-
-    Return its 1-based line number, the cell separator and the column names.
-    """
-    for number, line in enumerate(head, 1):
-        separator = separator_of(line)
-        columns = _column_names(next(csv.reader([line], delimiter=separator), []))
-        if "value" not in columns:
-            continue
-        for name in columns:
-            if name not in (*COLUMNS, *_IGNORED_COLUMNS) or (name and columns.count(name) > 1):
-                raise ExportError(
-                    f"line {number} has the unknown or repeated column {name!r}; the columns of an "
-                    f"export are {', '.join(COLUMNS)}"
-                )
-        return number, separator, columns
-    raise ExportError(
-        "it is not an export: expected JSON Lines, a tar archive, or CSV with a column named value"
-    )
-
-
-def _column_names(cells: list[str]) -> list[str]:
-    return [each[:100].strip(" \t\ufeff").lower().replace(" ", "_") for each in cells]
+                record = _csv_record(dict(zip(columns, cells, strict=False)), place)
+            except ValueError as error:
+                raise ExportError(f"{place} is not an exported record: {error}") from None
+            yield record
+    except TableError as error:
+        raise ExportError(str(error)) from None
 
 
 def _csv_record(row: Mapping[str, str], place: str) -> ExportedRecord:
@@ -355,12 +289,10 @@ def _integer(row: Mapping[str, str], name: str, minimum: int) -> int | None:
     text = row.get(name, "").strip()
     if not text:
         return None
-    if not re.fullmatch(r"-?[0-9]{1,19}", text) or not minimum <= int(text) <= INT64_MAX:
-        raise ValueError(
-            f"the {name} {text[:40]!r} is not a plain whole number; a spreadsheet may have "
-            "reformatted or rounded it"
-        )
-    return int(text)
+    number = whole_number(text, name)
+    if not minimum <= number <= INT64_MAX:
+        raise ValueError(f"the {name} {number} is out of range")
+    return number
 
 
 # -- segments -------------------------------------------------------------------------------

@@ -10,8 +10,11 @@ import msgspec
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import ClusterClient
+from kavka.client.csv_tables import Layout, Table, TableError, Warn, whole_number
 from kavka.config import text_files
+from kavka.config.topic import TOPIC_OPTIONS
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.topics import topic_name_problem
 from kavka.runtime.json_input import decode_json
 from kavka.runtime.texts import tr
 
@@ -39,6 +42,10 @@ class TopicDefinition(msgspec.Struct, forbid_unknown_fields=True):
     synchronous_replication: bool | None = None
     synchronous_flush: bool | None = None
     configs: dict[str, str] | None = None
+
+
+_LAYOUT: Final = Layout(TopicDefinition.__struct_fields__, required=("name",))
+_NUMBER_COLUMNS: Final = ("partitions", "replicas", "retention_ms")
 
 
 def replicates_synchronously(replicas: int, min_isr: int) -> bool:
@@ -102,38 +109,56 @@ def _json(value: object) -> str:
     return msgspec.json.format(msgspec.json.encode(value), indent=0).decode()
 
 
-def decode_topics(data: bytes) -> list[TopicDefinition]:
-    """Parse a topic list in CSV or JSON. Raises ValueError with a message for the user."""
-    text = text_files.decode(data).lstrip()
-    if text.startswith("- "):
+def decode_topics(data: bytes, warn: Warn = lambda _: None) -> list[TopicDefinition]:
+    """Parse a topic list in CSV or JSON. Raises ValueError with a message for the user.
+
+    ``warn`` is told which parts of a CSV file are ignored.
+    """
+    try:
+        text = text_files.decode(data)
+    except text_files.TextError:
+        raise ValueError(tr("The topic list is not UTF-8 text. Save the file as UTF-8")) from None
+    start = text.lstrip()
+    if start.startswith("- "):
         raise ValueError(tr("YAML cannot be imported. Export the list as CSV or JSON"))
-    if text.startswith(("[", "{")):
-        entries = decode_json(text, list[msgspec.Raw])
+    if start.startswith(("[", "{")):
+        entries = decode_json(start, list[msgspec.Raw])
         topics = text_files.json_entries(entries, TopicDefinition)
     else:
-        rows = list(text_files.rows(text))
-        columns = [each.lower() for each in rows[0].cells] if rows else []
-        if "name" not in columns or len(set(columns)) < len(columns):
-            choices = ", ".join(TopicDefinition.__struct_fields__)
-            raise ValueError(
-                tr("The first line must name each column once: %(columns)s", columns=choices)
-            )
-        topics = [_from_row(columns, row) for row in rows[1:]]
+        topics = _from_table(Table(io.StringIO(text, newline=""), _LAYOUT, warn))
     if not topics:
         raise ValueError(tr("The file lists no topics"))
     seen = set()
     for each in topics:
+        if problem := topic_name_problem(each.name):
+            raise ValueError(tr("Topic %(name)s: %(reason)s", name=each.name, reason=problem))
         if each.name in seen:
             raise ValueError(tr("Topic %(name)s is listed twice", name=each.name))
         seen.add(each.name)
     return topics
 
 
-def _from_row(columns: list[str], row: text_files.Row) -> TopicDefinition:
+def _from_table(table: Table) -> list[TopicDefinition]:
+    if not table.columns:
+        choices = ", ".join(_LAYOUT.columns)
+        raise ValueError(
+            tr("The file needs a header with the column name. It may have: %(all)s", all=choices)
+        )
+    for column in table.ignored:
+        if re.sub(r"[ _-]", ".", column.lower()) in TOPIC_OPTIONS:
+            raise ValueError(
+                tr("The column %(name)s is a topic setting. Move it into configs", name=column)
+            )
+    return [_from_row(line, table.columns, cells) for line, cells in table]
+
+
+def _from_row(line: int, columns: list[str], cells: list[str]) -> TopicDefinition:
+    row = zip(columns, map(str.strip, cells), strict=False)
+    fields: dict[str, Any] = {column: cell for column, cell in row if column and cell}
     try:
-        if len(row.cells) > len(columns):
-            raise ValueError(tr("it has more cells than the first line"))
-        fields: dict[str, Any] = {c: v for c, v in zip(columns, row.cells, strict=False) if v}
+        for column in _NUMBER_COLUMNS:
+            if column in fields:
+                fields[column] = whole_number(fields[column], column)
         if "name" in fields:
             fields["name"] = fields["name"].removeprefix("'")
             # An export fills in this column, and a sum leaves it empty.
@@ -152,4 +177,4 @@ def _from_row(columns: list[str], row: text_files.Row) -> TopicDefinition:
         reason = (
             _FIELD.sub(r" (\1)", str(error)) if isinstance(error, msgspec.MsgspecError) else error
         )
-        raise ValueError(tr("Line %(line)s: %(reason)s", line=row.line, reason=reason)) from None
+        raise TableError.at(line, reason) from None

@@ -104,14 +104,21 @@ class TopicListUpload(msgspec.Struct):
     file: bytes
 
 
+class ImportResults(Results):
+    """Results for the topics of a list. ``warnings`` names the ignored columns and lines."""
+
+    warnings: list[str]
+
+
 @post("/topics:import")
-async def import_(call: Call, files: TopicListUpload, *, dry_run: bool = False) -> Results:
+async def import_(call: Call, files: TopicListUpload, *, dry_run: bool = False) -> ImportResults:
     """Create the topics of a list. Existing topics are left unchanged.
 
     Upload the file as with ``curl -F``. If any line is invalid, no topic is created.
     """
+    warnings: list[str] = []
     try:
-        specs = [_spec(each) for each in decode_topics(files.file)]
+        specs = [_spec(each) for each in decode_topics(files.file, warnings.append)]
     except (ValueError, msgspec.DecodeError) as error:
         raise Problem(400, "INVALID_REQUEST", str(error), "file") from None
     if len(specs) > _IMPORT_MAX:
@@ -121,7 +128,7 @@ async def import_(call: Call, files: TopicListUpload, *, dry_run: bool = False) 
     for start in range(0, len(specs), _TOPICS_PER_REQUEST):
         batch = TopicCreation(specs[start : start + _TOPICS_PER_REQUEST])
         results += (await create(call, batch, dry_run=dry_run)).results
-    return Results(results)
+    return ImportResults(results, warnings)
 
 
 def _spec(topic: TopicDefinition) -> TopicSpec:

@@ -11,7 +11,7 @@ from kavka.management.web.page import form_error, page
 @get("/topics:transfer")
 async def show(call: Call) -> Response:
     """Show the export links and the import form."""
-    return page(call, "topic_lists", results=[], error="")
+    return page(call, "topic_lists", results=[], warnings=[], error="")
 
 
 @post("/topics:transfer")
@@ -19,7 +19,7 @@ async def submit(call: Call) -> Response:
     """Create the topics of an uploaded list."""
     try:
         upload = parse_upload(await call.files(is_page=True), TopicListUpload)
-        results = (await import_(call, upload)).results
+        done = await import_(call, upload)
     except Exception as failure:
-        return page(call, "topic_lists", results=[], error=form_error(failure))
-    return page(call, "topic_lists", results=results, error="")
+        return page(call, "topic_lists", results=[], warnings=[], error=form_error(failure))
+    return page(call, "topic_lists", results=done.results, warnings=done.warnings, error="")

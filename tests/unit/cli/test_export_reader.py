@@ -2,7 +2,6 @@
 
 import io
 import json
-from base64 import b64encode
 
 import pytest
 
@@ -18,7 +17,7 @@ def read(data: bytes, encoding: str | None = None) -> list[tuple[int | None, Pro
     return [(each.partition, each.record) for each in read_export(io.BytesIO(data), encoding)]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize(
     "text",
     [
@@ -57,28 +56,22 @@ def test_the_output_of_consume_needs_no_option() -> None:
         read(CONSUMED.replace(b"cGFpZA==", "größe".encode()))
 
 
-@pytest.mark.parametrize("removed", ["", "partition", "headers", "offset timestamp headers key"])
-@pytest.mark.parametrize(
-    "values", [[b'{"id": 1}'], [b"paid"], [bytes(5) + b"\xff"], [b"\xa5\xa8\x9d", b"\xff"]]
-)
-def test_the_output_of_consume_may_be_sorted_and_cut(removed: str, values: list[bytes]) -> None:
-    fields = {k: v for k, v in json.loads(CONSUMED).items() if k not in removed.split()}
-    lines = [json.dumps(fields | {"value": b64encode(v).decode()}, sort_keys=True) for v in values]
-    assert [record.value for _, record in read("\n".join(lines).encode())] == values
-
-
 @pytest.mark.parametrize(
     "fields",
     [
-        json.loads(CONSUMED) | {"key": "user0001", "value": "paid"},
-        json.loads(CONSUMED) | {"key": "+42012345678", "value": "0123456789abcdef" * 2},
-        {"topic": "t", "value": "SENT"},
-        {"topic": "t", "key": "user0001", "value": "cGFpZA=="},
+        dict(sorted(json.loads(CONSUMED).items())),
+        {"topic": "t", "value": "cGFpZA=="},
+        {"topic": "t", "value": "größe"},
+        {"topic": "t", "value": None, "headers": [["a", "SENT"]]},
     ],
 )
-def test_text_with_the_fields_of_consume_is_not_decoded(fields: dict[str, object]) -> None:
-    with pytest.raises(ExportError, match="may be text or base64"):
-        read(json.dumps(fields, sort_keys=True).encode())
+def test_only_the_exact_form_of_consume_is_base64(fields: dict[str, object]) -> None:
+    with pytest.raises(ExportError, match=r"line 2 .* text or base64; add --data-encoding"):
+        read(CONSUMED + b"\n" + json.dumps(fields).encode())
+
+
+def test_a_line_without_strings_needs_no_option() -> None:
+    assert read(b'{"topic":"t","key":"","value":{"base64":"/w=="}}')[0][1].value == b"\xff"
 
 
 def test_a_null_topic_does_not_imply_base64() -> None:
@@ -96,11 +89,19 @@ def test_only_an_apostrophe_that_an_export_adds_is_removed() -> None:
     assert values == [b"'tis", b"'tis", b"=1", b"'"]
 
 
-def test_a_code_page_is_not_guessed() -> None:
-    data = f"{HEADER}\n{ROW}\n".encode("cp1252")
-    with pytest.raises(ExportError, match=r"line 2 is not valid utf-8.*--input-encoding"):
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16", "utf-16-le", "utf-16-be"])
+def test_an_encoding_is_not_guessed(encoding: str) -> None:
+    data = f"{HEADER}\n{ROW}\n".encode(encoding)
+    with pytest.raises(ExportError, match=r"line [12] is not valid UTF-8.*--input-encoding"):
         read(data)
-    assert read(data, "cp1252")[0][1].value == "=größe".encode()
+    assert read(data, encoding)[0][1].value == "=größe".encode()
+
+
+def test_unknown_columns_are_ignored_and_named() -> None:
+    warnings: list[str] = []
+    data = b"Colour,value,decoded_value\nred, 007 ,7\n"
+    [found] = read_export(io.BytesIO(data), warn=warnings.append)
+    assert (found.record.value, warnings) == (b" 007 ", ["Ignoring unknown columns: Colour"])
 
 
 @pytest.mark.parametrize(
@@ -110,11 +111,13 @@ def test_a_code_page_is_not_guessed() -> None:
         ('{"state": "paid", "value": "x"}', "line 1 .* unknown field `state`"),
         (f"[{LINE}]", "JSON array"),
         (f"{HEADER}\n{ROW.replace('1000', '1.76723E+12')}", "line 2 .* timestamp '1.76723E"),
-        (f'{HEADER}\n{ROW}\n1,8,1000,,null,"cut off', "line 3 .* unexpected end"),
+        (f'{HEADER}\n{ROW}\n1,8,1000,,null,"cut off', "Line 3: .*unexpected end"),
         (f"{HEADER}\n1,8,1000,,null,cut", "line 2 .* 6 cells"),
         (f"{HEADER}\n1,8,1000,k,null,v,text,", "line 2 .* key 'k'"),
         (f"{HEADER}\n1,8,1000,,null,!,base64,", "line 2 .* not valid base64"),
-        ("value,colour\na,b", "column 'colour'"),
+        ("value,encoding\n/w==,base64", "'encoding' resembles key_encoding"),
+        ("key,value,key_format,value_format\na,b,string,hex", "'key_format' resembles"),
+        ("key,value\nkey,value", "Line 2: it repeats the header"),
         ("hello", "not an export"),
     ],
 )

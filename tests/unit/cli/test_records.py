@@ -37,7 +37,7 @@ def split(data: bytes, size: int, encoding: str | None = None) -> list[bytes]:
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize(
     ("saved", "option"),
-    [("utf-8", None), ("utf-8-sig", None), ("utf-16", None), ("cp1252", "cp1252")],
+    [("utf-8", None), ("utf-8-sig", None), ("utf-16", "utf-16"), ("cp1252", "cp1252")],
 )
 def test_input_gives_the_same_lines_however_it_was_saved(
     end: str, saved: str, option: str | None
@@ -53,9 +53,13 @@ def test_binary_lines_are_not_changed() -> None:
     assert split(b"\xff\xfea\rb", 4, "binary") == [b"\xff\xfea\rb"]
 
 
-def test_utf16_without_a_byte_order_mark_is_named() -> None:
-    with pytest.raises(TextError, match="--input-encoding utf-16-le"):
-        split("one\ntwo\n".encode("utf-16-le"), 100)
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf16_is_neither_converted_nor_guessed(encoding: str) -> None:
+    for size in (1, 100):
+        with pytest.raises(TextError, match="--input-encoding utf-16"):
+            split("\ufeffone\ntwo\n".encode(encoding), size)
+    numbers = "binary".encode(encoding)
+    assert split(numbers, 100) == [numbers]
 
 
 def test_an_unfinished_line_is_not_copied_for_each_chunk() -> None:

@@ -62,17 +62,10 @@ def test_files_may_be_utf8_or_latin1() -> None:
     assert decode("a=é\n".encode() + "b=ü".encode("latin-1")) == "a=é\nb=ü"
 
 
-@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-def test_windows_encodings_are_detected(encoding: str) -> None:
-    assert decode("\ufeffa=é\r\n".encode(encoding)) == "a=é\r\n"
-    if encoding.startswith("utf-16"):
-        assert decode("a=é".encode(encoding)) == "a=é"
-
-
-@pytest.mark.parametrize("data", [b"a=1\0\0", b"\xff\xfea\0="])
-def test_binary_files_are_rejected(data: bytes) -> None:
-    with pytest.raises(PropertiesError, match=r"not a text file|cannot be decoded"):
-        decode(data)
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_utf16_does_not_pass_for_latin1(encoding: str) -> None:
+    with pytest.raises(PropertiesError, match="save the file as UTF-8"):
+        decode("a=é\r\n".encode(encoding))
 
 
 def test_render_escapes_special_characters() -> None:

@@ -49,6 +49,19 @@ def test_zeros_in_place_of_an_appended_key_are_skipped(tmp_path: Path) -> None:
     assert loaded(location=str(path)) == ids(ONE)
     path.write_text(f"{torn}{TWO.hex()}\n")
     assert loaded(location=str(path)) == ids(ONE, TWO)
+    for zeros in ("\0", "\0" * 46):  # the file had no final line end
+        path.write_text(f"\ufeff{TEXT[ONE]}{zeros}")
+        assert loaded(location=str(path)) == ids(ONE)
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-16", "utf-16-le", "utf-16-be"])
+def test_a_file_in_another_encoding_is_named_with_the_remedy(tmp_path: Path, encoding: str) -> None:
+    path = tmp_path / "keys"
+    path.write_text(f"# Schlüssel\n{TEXT[ONE]}\n", encoding)
+    with pytest.raises(ConfigError, match="save the file as UTF-8") as caught:
+        loaded(location=str(path))
+    assert str(path) in caught.value.message
+    assert "generate" not in caught.value.message  # a new key would not open the records
 
 
 @pytest.mark.parametrize(
@@ -59,7 +72,6 @@ def test_zeros_in_place_of_an_appended_key_are_skipped(tmp_path: Path) -> None:
         (TEXT[ONE].encode() + b"\nmy password\n", "Line 2 of"),
         (base64.b64encode(ONE[:16]), "Line 1 of"),
         (b"z" * 64, "Line 1 of"),
-        (b"\x00\xff\x80", "Line 1 of"),
     ],
 )
 def test_an_invalid_key_is_reported_without_showing_it(
