@@ -23,7 +23,8 @@ def format_of(data: bytes) -> str:
         return "JKS"
     if data.startswith(jks.JCEKS_MAGIC):
         return "JCEKS"
-    if _PEM_MARKER in _without_utf16(data):
+    reject_utf16(data)
+    if _PEM_MARKER in data:
         return "PEM"
     try:
         fields = [(tag, body) for tag, body, _ in der.elements(der.content(data, der.SEQUENCE))]
@@ -49,6 +50,12 @@ def format_of(data: bytes) -> str:
     )
 
 
+def reject_utf16(data: bytes) -> None:
+    """Raise KeyStoreError for UTF-16 text, to which Windows PowerShell redirects output."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        raise KeyStoreError("the file is UTF-16 text: save it as UTF-8")
+
+
 def read_store(data: bytes, password: str | None, key_password: str | None = None) -> Store:
     """Return all entries of a store. Raises KeyStoreError.
 
@@ -62,7 +69,7 @@ def read_store(data: bytes, password: str | None, key_password: str | None = Non
             return pkcs12.read(data, password, key_password)
         case "PEM":
             secret = key_password if key_password is not None else password
-            return pem.read(_without_utf16(data), secret)
+            return pem.read(data, secret)
         case _:
             return Store(trusted=pem.numbered(read_trusted(data, password)))
 
@@ -81,7 +88,7 @@ def read_trusted(data: bytes, password: str | None) -> list[bytes]:
             case "PKCS12":
                 found = pkcs12.read_trusted(data, password)
             case "PEM":
-                found = pem.read_certificates(_without_utf16(data))
+                found = pem.read_certificates(data)
             case "PKCS7":
                 found = der.pkcs7_certificates(data)
             case _:
@@ -92,14 +99,3 @@ def read_trusted(data: bytes, password: str | None) -> list[bytes]:
             "public key, use the certificate instead"
         ) from None
     return list(dict.fromkeys(found))
-
-
-def _without_utf16(data: bytes) -> bytes:
-    """Return ``data`` converted to UTF-8 if it is UTF-16 text, and unchanged otherwise.
-
-    A PEM file can be in UTF-16, because Windows PowerShell uses that encoding for output that is
-    redirected to a file.
-    """
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace").encode()
-    return data

@@ -14,6 +14,7 @@ import pytest
 
 from kavka.config.option import ConfigError
 from kavka.security.tls.context import Options, client_context, server_context
+from kavka.security.tls.entries import KeyStoreError
 from kavka.security.tls.principal import distinguished_name
 from kavka.security.tls.stores import read_store, read_trusted
 from tests.support.certificates import Certificates, connect
@@ -203,7 +204,7 @@ def test_key_store_containers(
 
 @pytest.mark.parametrize(
     ("bom", "encoding", "newline"),
-    [(codecs.BOM_UTF8, "utf-8", "\r\n"), (b"", "utf-16", "\r\n"), (b"", "ascii", " ")],
+    [(codecs.BOM_UTF8, "utf-8", "\r\n"), (b"", "ascii", " ")],
 )
 def test_pem_encodings_and_line_endings(
     certificates: Certificates, openssl: OpenSsl, bom: bytes, encoding: str, newline: str
@@ -211,6 +212,20 @@ def test_pem_encodings_and_line_endings(
     path = openssl.join(f"ec -in ec.key -aes128 {ENCRYPT}", "ec.crt", "ca.crt")
     path.write_bytes(bom + path.read_text().replace("\n", newline).encode(encoding))
     assert_mutual_tls_works(options_for(certificates, path, path))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("name", ["tls.key", "tls.crt", "trust.pem"])
+def test_a_pem_file_in_utf_16_is_named(
+    certificates: Certificates, openssl: OpenSsl, tmp_path: Path, name: str, encoding: str
+) -> None:
+    for target, source in (("tls.key", "ec.key"), ("tls.crt", "ec.crt"), ("trust.pem", "ca.crt")):
+        text = "\ufeff" + openssl.join(source).read_text()
+        (tmp_path / target).write_text(text, encoding if target == name else "utf-8")
+    with pytest.raises(ConfigError, match=f"{name}: .*save it as UTF-8"):
+        server_context(options_for(certificates, tmp_path, tmp_path / "trust.pem"))
+    with pytest.raises(KeyStoreError, match="save it as UTF-8"):  # as for an upload
+        read_store((tmp_path / name).read_bytes(), None)
 
 
 @pytest.mark.parametrize(
