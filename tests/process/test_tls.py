@@ -19,7 +19,8 @@ from kavka.protocol.messages.k33_alter_configs import (
     AlterConfigsResource,
     AlterConfigsResponse,
 )
-from tests.support.broker_process import wait_for
+from tests.support.broker_process import free_port, wait_for
+from tests.support.cli import run
 from tests.support.memory import MIB, resident_bytes
 from tests.support.tls_broker import TlsBroker, generate, openssl, tls_broker
 from tests.support.wire import WireClient
@@ -184,6 +185,50 @@ def test_certificates_are_replaced_for_new_connections(tmp_path: Path) -> None:
         assert served_certificate(broker) == second
         with tls_client(broker) as still:
             check_api_versions(still)
+
+
+# -- cipher suites -----------------------------------------------------------------------------
+
+AES_256 = "TLS_AES_256_GCM_SHA384"
+AES_128 = "TLS_AES_128_GCM_SHA256"
+CHACHA = "TLS_CHACHA20_POLY1305_SHA256"
+
+
+def accepted_suites(broker: TlsBroker, port: int) -> list[str]:
+    """Return the suites of TLS 1.3 with which a client can connect to a port of the broker."""
+    accepted = []
+    for suite in (AES_256, AES_128, CHACHA):
+        context = broker.context()
+        context.set_ciphersuites(suite)
+        with (
+            contextlib.suppress(ssl.SSLError, ConnectionResetError),
+            socket.create_connection(("127.0.0.1", port), 30) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as secured,
+        ):
+            accepted.append(secured.cipher()[0])
+    return accepted
+
+
+@pytest.mark.parametrize("of_console", [None, CHACHA])
+def test_the_suites_restrict_the_listener_the_console_and_commands(
+    tmp_path: Path, of_console: str | None
+) -> None:
+    console = free_port()
+    settings = {"ssl.cipher.suites": AES_128, "management.listener": f"127.0.0.1:{console}"}
+    if of_console:
+        settings["listener.name.management.ssl.cipher.suites"] = of_console
+    with tls_broker(tmp_path, settings) as broker:
+        assert accepted_suites(broker, broker.port) == [AES_128]
+        assert accepted_suites(broker, console) == [of_console or AES_128]
+        file = tmp_path / "client.properties"
+        for suite, connects in ((AES_128, True), (AES_256, False)):
+            file.write_text(
+                f"bootstrap.servers={broker.bootstrap}\nsecurity.protocol=SSL\n"
+                f"ssl.truststore.location={broker.certs.as_posix()}/ca.crt\n"
+                f"ssl.cipher.suites={suite}\n"
+            )
+            done = run("topics", "--list", "--command-config", str(file))
+            assert (done.returncode == 0) == connects, done.stderr
 
 
 # -- the strict profile ------------------------------------------------------------------------

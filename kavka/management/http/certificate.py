@@ -2,6 +2,7 @@
 
 from typing import TYPE_CHECKING
 
+from kavka.config.listeners import MANAGEMENT
 from kavka.security.tls.context import LoadedContext, Options, options_of, server_context
 from kavka.security.tls.live_context import LiveContext
 
@@ -12,11 +13,18 @@ if TYPE_CHECKING:
 class ConsoleContext(LiveContext):
     """The SSL context of a Kafka listener, adapted for serving browsers.
 
-    It does not ask for a client certificate, and it offers ``http/1.1`` through ALPN.
+    It does not ask for a client certificate, and it offers ``http/1.1`` through ALPN. The
+    console's own versions and cipher suites apply even if it has no key of its own.
     """
 
     def options(self, config: "BrokerConfig") -> Options:
-        return options_of(config, self.listener)._replace(client_auth="none")
+        options = options_of(config, self.listener)._replace(client_auth="none")
+        own = options_of(config, MANAGEMENT)
+        if config.is_set_for_listener(MANAGEMENT, "ssl.cipher.suites"):
+            options = options._replace(suites=own.suites)
+        if config.is_set_for_listener(MANAGEMENT, "ssl.enabled.protocols"):
+            options = options._replace(versions=own.versions)
+        return options
 
     def _build(self, options: Options) -> LoadedContext:
         loaded = server_context(options)

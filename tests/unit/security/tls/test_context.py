@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -123,6 +124,49 @@ def test_versions_follow_the_settings(
             continue
         accepted.add(version)
     assert accepted == versions
+
+
+@pytest.mark.parametrize("restricted", ["server", "client"])
+@pytest.mark.parametrize("allowed", suites.TLS13)
+def test_only_the_listed_suites_of_tls_1_3_are_used(
+    certificates: Certificates, restricted: str, allowed: str
+) -> None:
+    options = certificates.options(suites=(allowed, *STRICT))
+    negotiated = []
+    for offered in suites.TLS13:
+        server, client = certificates.contexts()[:2]
+        if restricted == "server":
+            server = server_context(options).context
+            client.set_ciphersuites(offered)
+        else:
+            client = client_context(options).context
+            server.set_ciphersuites(offered)
+        with suppress(ssl.SSLError):
+            negotiated.append(connect(server, client, "localhost")[0].cipher()[0])
+    assert negotiated == [allowed]
+
+
+def test_a_list_without_tls_1_3_lets_peers_that_prefer_it_use_1_2(
+    certificates: Certificates,
+) -> None:
+    usual, listed = certificates.options(), certificates.options(suites=tuple(STRICT))
+    for server, client in ((listed, usual), (usual, listed)):
+        contexts = server_context(server).context, client_context(client).context
+        assert connect(*contexts, "localhost")[0].version() == "TLSv1.2"
+
+
+def test_a_list_narrows_the_strict_profile(certificates: Certificates) -> None:
+    listed = ("TLS_AES_128_GCM_SHA256", "AES128-SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256")
+    server = server_context(certificates.options(strict=True, suites=listed)).context
+    negotiated = []
+    for offered in ("AES128-SHA256", *STRICT.values()):
+        client = certificates.client_context()
+        client.set_ciphers(offered)
+        with suppress(ssl.SSLError):
+            negotiated.append(connect(server, client)[0].cipher()[0])
+    assert negotiated == ["ECDHE-RSA-AES128-GCM-SHA256"]
+    with pytest.raises(ConfigError, match="none of the suites that profile=strict allows"):
+        server_context(certificates.options(strict=True, suites=listed[:2]))
 
 
 def test_renegotiation_is_disabled(certificates: Certificates) -> None:
