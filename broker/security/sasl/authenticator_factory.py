@@ -129,8 +129,9 @@ class AuthenticatorFactory:
         self._policies[endpoint.name] = self._build_policy(endpoint.name)
 
     async def problems(self) -> list[str]:
-        """Return a message for each JWKS that is missing, and for outdated own credentials."""
-        found = [each.failure for each in self._jwks_caches.values() if each.failure]
+        """Return a message for each unavailable JWKS in use, and for outdated own credentials."""
+        used = dict.fromkeys(self._jwks_by_listener.get(e.name) for e in self._config.listeners)
+        found = [each.problem for each in used if each is not None and each.problem]
         if user := await self._outdated_login():
             found.append(
                 f"The stored credentials of the inter-broker user {user!r} do not match "
@@ -177,7 +178,7 @@ class AuthenticatorFactory:
         if settings.OAUTHBEARER not in mechanisms:
             self._jwks_by_listener.pop(listener, None)
         for key, cache in list(self._jwks_caches.items()):
-            if cache.failure and cache not in self._jwks_by_listener.values():
+            if cache.problem and cache not in self._jwks_by_listener.values():
                 self._jwks_caches.pop(key).stop()
         return ListenerPolicy(mechanisms, partial(settings.max_session_ms, config, listener))
 

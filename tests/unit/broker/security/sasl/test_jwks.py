@@ -4,9 +4,9 @@ import asyncio
 import os
 import ssl
 import threading
-from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from collections.abc import Callable, Iterator
+from concurrent.futures import Executor, Future
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
@@ -16,6 +16,8 @@ from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.requests.apis import client_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.sasl.jwks import JwksCache, JwksError
+from kavka.broker.security.sasl.jwt import ClaimRules, UnknownKey
+from kavka.broker.security.sasl.oauthbearer import SignedTokenValidator
 from kavka.config.broker import BrokerConfig
 from kavka.config.jaas import LOGIN_MODULES
 from kavka.protocol.messages.k17_sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
@@ -28,7 +30,7 @@ from kavka.security.tls.context import server_context
 from tests.support.broker_process import free_port, wait_for
 from tests.support.certificates import CLIENT_PASSWORD, Certificates
 from tests.support.cli import run
-from tests.support.jwt_samples import OTHER_RSA_KEY, document, first, key_ids, rsa_entry, rsa_token
+from tests.support.jwt_samples import document, first, key_ids, rsa_entry, rsa_token
 from tests.unit.broker.security.sasl.harness import connect
 
 
@@ -216,37 +218,151 @@ def test_invalid_urls(tmp_path: Path) -> None:
         key_ids(str(tmp_path / "keys.json"))
 
 
-def test_an_unknown_key_triggers_a_rate_limited_refresh(tmp_path: Path) -> None:
-    path = tmp_path / "keys.json"
-    path.write_bytes(document(rsa_entry()))
-    clock = ManualClock()
-    keys = JwksCache(path.as_uri(), 3600, 10, clock)
-    keys.load()
+# -- refreshes, in virtual time ----------------------------------------------------------------
 
-    async def scenario() -> None:
-        with ThreadPoolExecutor(1) as executor:
-            keys.start(executor)
 
-            async def read() -> list[str | None]:
-                keys.refresh_early()
-                if keys._fetching is not None:
-                    await asyncio.wait((keys._fetching,))
-                    await asyncio.sleep(0)
-                return [key.key_id for key in keys.keys]
+class Provider:
+    """The state of an issuer, and a broker's cache of its keys with the default intervals."""
 
-            path.write_bytes(document(rsa_entry(), rsa_entry(OTHER_RSA_KEY, kid="new")))
-            assert await read() == ["r"]
-            clock.advance(10)
-            assert await read() == ["r", "new"]
-            path.write_bytes(b"half a docu")
-            clock.advance(10)
-            assert await read() == ["r", "new"]
-            path.unlink()
-            clock.advance(10)
-            assert await read() == ["r", "new"]
-            path.write_bytes(document(rsa_entry()))
-            clock.advance(10)
-            assert await read() == ["r"]
-            keys.stop()
+    def __init__(self, url: str) -> None:
+        self.key_ids = ["r"]
+        self.is_down = False
+        self.fetches = 0
+        self.clock = ManualClock()
+        self.cache = JwksCache(url, 3600, 0.1, self.clock)
+        self.loop = asyncio.new_event_loop()
+        self.loop.time = self.clock.monotonic
+        self._validate = SignedTokenValidator(self.cache, ClaimRules(), self.clock)
 
-    asyncio.run(scenario())
+    def respond(self, request: Issuer) -> None:
+        self.fetches += 1
+        request.send_response(503 if self.is_down else 200)
+        request.end_headers()
+        request.wfile.write(document(*(rsa_entry(kid=each) for each in self.key_ids)))
+
+    def run(self, action: Callable[[], object]) -> None:
+        """Call ``action`` on the loop, and let any fetch that is due finish."""
+
+        async def settle() -> None:
+            action()
+            for _ in range(5):
+                await asyncio.sleep(0)
+
+        self.loop.run_until_complete(settle())
+
+    def wait(self, seconds: int) -> None:
+        for _ in range(seconds):
+            self.run(lambda: self.clock.advance(1))
+
+    def accepts(self, key_id: str) -> bool:
+        token = rsa_token(claims={"sub": "alice", "iat": 0, "exp": 2**33}, kid=key_id)
+        accepted = []
+
+        def log_in() -> None:
+            with suppress(UnknownKey):
+                accepted.append(self._validate(token))
+
+        self.run(log_in)
+        return bool(accepted)
+
+
+class InlineExecutor(Executor):
+    def submit(self, function: Callable[[], object]) -> Future[object]:
+        future = Future()
+        try:
+            future.set_result(function())
+        except JwksError as error:
+            future.set_exception(error)
+        return future
+
+
+@pytest.fixture
+def provider(monkeypatch: pytest.MonkeyPatch) -> Iterator[Provider]:
+    with issuer() as url, closing((provider := Provider(url)).loop):
+        monkeypatch.setattr(Issuer, "do_GET", lambda request: provider.respond(request))
+        provider.cache.load()
+        provider.run(lambda: provider.cache.start(InlineExecutor()))
+        provider.wait(1)
+        provider.fetches = 0
+        yield provider
+
+
+def test_an_unknown_key_causes_one_fetch_per_minute(provider: Provider) -> None:
+    for _ in range(150):
+        assert not provider.accepts("foreign")
+        provider.wait(1)
+    assert provider.fetches == 3
+
+
+def test_a_new_key_is_fetched_at_once_despite_foreign_tokens(provider: Provider) -> None:
+    assert not provider.accepts("foreign")
+    provider.key_ids = ["new"]
+    assert not provider.accepts("new")  # within the backoff, which must not use up its fetch
+    provider.wait(1)
+    assert not provider.accepts("new")
+    assert provider.accepts("new")
+    assert not provider.accepts("r")
+
+
+def test_made_up_key_ids_neither_flood_nor_block_a_rotation(provider: Provider) -> None:
+    def flood(seconds: int) -> None:
+        for _ in range(seconds * 4):
+            assert not provider.accepts(f"at {provider.clock.monotonic()}")
+            provider.clock.advance(0.25)
+
+    flood(60)
+    assert provider.fetches < 30
+    provider.key_ids = ["new"]
+    flood(6)
+    assert provider.accepts("new")
+
+
+def test_one_failure_is_retried_and_is_no_problem(provider: Provider) -> None:
+    provider.key_ids, provider.is_down = ["r", "new"], True
+    assert not provider.accepts("new")
+    assert (provider.fetches, provider.cache.problem) == (1, None)
+    provider.is_down = False
+    provider.wait(2)
+    assert provider.accepts("new")
+    provider.wait(120)
+    assert (provider.fetches, provider.cache.problem) == (2, None)
+
+
+def test_an_outage_is_a_problem_after_a_minute_and_keeps_the_keys(
+    provider: Provider, caplog: pytest.LogCaptureFixture
+) -> None:
+    provider.is_down = True
+    provider.wait(3599)  # until the regular refresh
+    for second in range(55):
+        assert not provider.accepts(f"foreign {second}")
+        assert provider.cache.problem is None
+        provider.wait(1)
+    provider.wait(600)
+    assert "HTTP status 503" in provider.cache.problem
+    assert provider.accepts("r")
+    assert provider.fetches < 30
+    assert caplog.text.count("JWKS refresh failed") == 1
+    provider.is_down = False
+    provider.wait(30)
+    assert provider.cache.problem is None
+
+
+def test_doctor_reports_an_issuer_that_keeps_failing(monkeypatch: pytest.MonkeyPatch) -> None:
+    port = free_port()
+
+    def doctor() -> tuple[int, bool]:
+        done = run("doctor", "--bootstrap-server", f"127.0.0.1:{port}")
+        return done.returncode, "JWKS refreshes keep failing" in done.stdout
+
+    with issuer() as url:
+        config = {
+            "listeners": f"PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://127.0.0.1:0",
+            "sasl.enabled.mechanisms": "OAUTHBEARER",
+            "sasl.oauthbearer.jwks.endpoint.url": f"{url}/keys",
+            "sasl.oauthbearer.jwks.endpoint.refresh.ms": "50",
+        }
+        with EmbeddedBroker(config), monkeypatch.context() as outage:
+            outage.setattr(Issuer, "do_GET", lambda self: self.send_error(503))
+            wait_for("the problem", lambda: doctor() == (1, True))
+            outage.undo()
+            wait_for("the recovery", lambda: not doctor()[1])
