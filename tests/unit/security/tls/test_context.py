@@ -11,6 +11,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
 from kavka.security.tls import pem, suites
 from kavka.security.tls.context import client_context, options_of, server_context
+from kavka.security.tls.live_context import ClientContext, ZooKeeperContext
 from kavka.security.tls.stores import read_store
 from tests.support.certificates import PASSWORD, Certificates, connect
 
@@ -153,6 +154,24 @@ def test_a_list_without_tls_1_3_lets_peers_that_prefer_it_use_1_2(
     for server, client in ((listed, usual), (usual, listed)):
         contexts = server_context(server).context, client_context(client).context
         assert connect(*contexts, "localhost")[0].version() == "TLSv1.2"
+
+
+def test_connections_to_brokers_and_zookeeper_offer_only_the_listed_suites(
+    certificates: Certificates,
+) -> None:
+    trust, suite = certificates.path("ca.crt"), "TLS_CHACHA20_POLY1305_SHA256"
+    config = BrokerConfig(
+        {
+            "ssl.truststore.location": trust,
+            "listener.name.ssl.ssl.cipher.suites": suite,
+            "zookeeper.ssl.truststore.location": trust,
+            "zookeeper.ssl.enabled.protocols": "TLSv1.3",
+            "zookeeper.ssl.cipher.suites": suite,
+        }
+    )
+    server = server_context(certificates.options()).context
+    for client in (ClientContext(config, "SSL"), ZooKeeperContext(config)):
+        assert connect(server, client.context, "localhost")[0].cipher()[0] == suite
 
 
 def test_a_list_narrows_the_strict_profile(certificates: Certificates) -> None:
