@@ -54,7 +54,7 @@ class TlsSettings(LiveContext):
         for key in self.loaded.keys:
             try:
                 names = dns_names(key.chain[0])
-            except Exception:  # OpenSSL accepts certificates that stricter parsers reject
+            except ValueError:  # OpenSSL accepts more than strict DER
                 return fallback
             valid = {host for host in (preferred, fallback) for e in names if matches(e, host)}
             if valid == {fallback}:

@@ -1,12 +1,17 @@
 """X.509 certificate details, host name matching and trust anchors."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from datetime import UTC, datetime
-from typing import Final
+from hashlib import sha256
+from typing import Final, NamedTuple
 
 import msgspec
 
-from kavka.security.tls.host_names import matches
+from kavka.config.option import ConfigError
+from kavka.security.tls import der
+from kavka.security.tls.host_names import hosts_of, matches
+from kavka.security.tls.names import readable
 
 _MS: Final = 1000
 
@@ -32,41 +37,45 @@ class Certificate(msgspec.Struct, frozen=True):
         return any(matches(name, host) for name in self.names)
 
 
-def describe(der: bytes) -> Certificate:
-    """Parse a DER certificate. Raises ValueError."""
-    from cryptography import x509
-    from cryptography.hazmat.primitives import hashes
-    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+def describe(certificate: bytes) -> Certificate:
+    """Parse a DER certificate. Raises ConfigError."""
+    with _parsing():
+        until = der.not_after(certificate)
+        return Certificate(
+            subject=readable(der.subject(certificate)),
+            issuer=readable(der.issuer(certificate)),
+            names=hosts_of(certificate),
+            key=_kind_of_key(certificate),
+            since_ms=int(der.not_before(certificate).timestamp() * _MS),
+            until_ms=int(until.timestamp() * _MS),
+            days_left=(until - datetime.now(UTC)).days,
+            sha256=sha256(certificate).digest().hex(":").upper(),
+        )
 
-    found = x509.load_der_x509_certificate(der)
+
+@contextmanager
+def _parsing() -> Iterator[None]:
     try:
-        extension = found.extensions.get_extension_for_class(x509.SubjectAlternativeName)
-        names = [str(each.value) for each in extension.value if _is_host(each)]
-    except x509.ExtensionNotFound:
-        names = []
-    key = found.public_key()
-    kind = type(key).__name__.removesuffix("PublicKey")
+        yield
+    except ValueError as error:
+        raise ConfigError("", f"A certificate is damaged ({error}): have it reissued") from None
+
+
+def _kind_of_key(certificate: bytes) -> str:
+    from cryptography.exceptions import UnsupportedAlgorithm
+    from cryptography.hazmat.primitives.asymmetric import ec, rsa
+    from cryptography.hazmat.primitives.serialization import load_der_public_key
+
+    try:
+        key = load_der_public_key(der.public_key_info(certificate))
+    except ValueError, UnsupportedAlgorithm:  # OpenSSL knows more kinds, so show the OID
+        algorithm = der.content(der.public_key_algorithm(certificate), der.SEQUENCE)
+        return der.object_identifier(der.content(algorithm, der.OBJECT_IDENTIFIER))
     if isinstance(key, rsa.RSAPublicKey):
-        kind = f"RSA, {key.key_size} bits"
-    elif isinstance(key, ec.EllipticCurvePublicKey):
-        kind = key.curve.name
-    words = {x509.oid.NameOID.EMAIL_ADDRESS: "emailAddress"}  # otherwise shown as an OID
-    return Certificate(
-        subject=found.subject.rfc4514_string(words),
-        issuer=found.issuer.rfc4514_string(words),
-        names=names,
-        key=kind,
-        since_ms=int(found.not_valid_before_utc.timestamp() * _MS),
-        until_ms=int(found.not_valid_after_utc.timestamp() * _MS),
-        days_left=(found.not_valid_after_utc - datetime.now(UTC)).days,
-        sha256=found.fingerprint(hashes.SHA256()).hex(":").upper(),
-    )
-
-
-def _is_host(name: object) -> bool:
-    from cryptography import x509
-
-    return isinstance(name, x509.DNSName | x509.IPAddress)
+        return f"RSA, {key.key_size} bits"
+    if isinstance(key, ec.EllipticCurvePublicKey):
+        return key.curve.name
+    return type(key).__name__.removesuffix("PublicKey")
 
 
 def uncovered_hosts(certificates: Iterable[Certificate], hosts: Iterable[str]) -> list[str]:
@@ -83,14 +92,14 @@ def trust_anchors(chains: Iterable[bytes], trusted: Iterable[bytes]) -> list[byt
     * the chain's self-signed root certificate;
     * the certificate in ``trusted`` that issued the chain's top certificate, and its issuers there;
     * the chain's top certificate.
+
+    Raises ConfigError.
     """
-    from cryptography import x509
+    loaded = {each: _names_of(each) for each in map(bytes, chains)}
+    known = {each: _names_of(each) for each in map(bytes, trusted)}
 
-    loaded = {each: x509.load_der_x509_certificate(each) for each in dict.fromkeys(chains)}
-    known = {each: x509.load_der_x509_certificate(each) for each in dict.fromkeys(trusted)}
-
-    def issuers_of(certificate: x509.Certificate) -> list[bytes]:
-        names: set[x509.Name] = set()
+    def issuers_of(certificate: _Names) -> list[bytes]:
+        names: set[str] = set()
         above = {certificate.issuer}
         while above:
             names |= above
@@ -104,3 +113,15 @@ def trust_anchors(chains: Iterable[bytes], trusted: Iterable[bytes]) -> list[byt
         elif not any(each.subject == certificate.issuer for each in loaded.values()):
             found.update(dict.fromkeys(issuers_of(certificate) or [data]))
     return list(found)
+
+
+class _Names(NamedTuple):
+    """A certificate's names as text, because a CA can encode the same name in several ways."""
+
+    subject: str
+    issuer: str
+
+
+def _names_of(certificate: bytes) -> _Names:
+    with _parsing():
+        return _Names(readable(der.subject(certificate)), readable(der.issuer(certificate)))

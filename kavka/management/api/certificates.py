@@ -189,14 +189,7 @@ async def download(call: Call, query: TrustStoreQuery) -> Response:
 
     The password of the JKS and PKCS12 stores is dms@kafka.
     """
-    from cryptography import x509
-
-    from kavka.security.tls.generate import (
-        DAYS,
-        PUBLIC_TRUST_PASSWORD,
-        CertificateGenerator,
-        trust_files,
-    )
+    from kavka.security.tls.generate import DAYS, PUBLIC_TRUST_PASSWORD, CertificateGenerator
 
     encoded = certificate_rotation.client_trust_anchors(
         await _describe(call), built_in=query.which == "built-in"
@@ -204,10 +197,9 @@ async def download(call: Call, query: TrustStoreQuery) -> Response:
     if not encoded:
         raise Problem(404, "RESOURCE_NOT_FOUND", tr("No listener has a certificate"))
     generator = CertificateGenerator(datetime.now(UTC), DAYS, os.urandom)
-    trusted = [x509.load_der_x509_certificate(bytes(each)) for each in encoded]
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w") as archive:
-        for file in trust_files(generator, trusted, PUBLIC_TRUST_PASSWORD):
+        for file in generator.trust_files(encoded, PUBLIC_TRUST_PASSWORD):
             archive.writestr(file.name, file.data)
     headers = {"content-disposition": 'attachment; filename="client-certificates.zip"'}
     return Response(out.getvalue(), media_type="application/zip", headers=headers)

@@ -64,15 +64,12 @@ def write_public(folder: Path, instance: Instance, authorities: list[bytes]) -> 
 
     Each trust store also gets the CAs of its namesake in ``certs``, such as a rotation's next one.
     """
-    from cryptography import x509
-
     from kavka.security.tls import client_trust, generate  # slow to import
 
     directory = public_directory(folder)
     make_directory(directory, 0o700)
     generator = generate.CertificateGenerator(datetime.now(UTC), generate.DAYS, os.urandom)
-    trusted = [x509.load_der_x509_certificate(bytes(each)) for each in authorities]
-    for store in generate.trust_files(generator, trusted, generate.PUBLIC_TRUST_PASSWORD):
+    for store in generator.trust_files(authorities, generate.PUBLIC_TRUST_PASSWORD):
         complete = client_trust.keeping_authorities(folder / CERTIFICATES, store)
         write_file(directory / store.name, complete.data)
     for file in _public_files(folder, instance, _stored_password(folder, instance)):

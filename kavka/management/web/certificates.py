@@ -12,6 +12,7 @@ from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes
 from kavka.management.web.page import form_error, page, redirect
 from kavka.runtime.texts import tr
+from kavka.security.tls import der
 
 _PATH = "/access/certificates"
 _STEPS = "steps"
@@ -70,13 +71,10 @@ async def replace(call: Call) -> Response:
 
 
 def _is_certificate(data: bytes) -> bool:
-    from cryptography import x509
-
     try:
-        x509.load_der_x509_certificate(data)
-    except ValueError, x509.InvalidVersion:
+        return der.first_certificate(data) == data
+    except der.DerError:
         return False
-    return True
 
 
 def _only_certificates(step: Changes) -> bool:

@@ -1,4 +1,9 @@
-"""The subset of DER (X.690) that key stores and X.509 certificates need."""
+"""The subset of DER (X.690) that key stores and X.509 certificates need.
+
+Users' certificates are read with this module, because ``cryptography`` rejects some that Java and
+OpenSSL accept, such as those that Java 11 signs with an EC key. It also means to reject a serial
+number of zero, which several public roots have.
+"""
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
@@ -12,6 +17,7 @@ SEQUENCE: Final = 0x30
 SET: Final = 0x31
 CONTEXT_0: Final = 0xA0  # the constructed, context-specific tag [0]
 NULL: Final = b"\x05\x00"
+_EXTENSIONS: Final = 0xA3  # the tag of that field of a certificate
 
 
 class DerError(ValueError):
@@ -104,6 +110,18 @@ def public_key_algorithm(certificate: bytes) -> bytes:
     return encode(SEQUENCE, content(_certificate_field(certificate, 5), SEQUENCE))
 
 
+def extension(certificate: bytes, identifier: str) -> bytes | None:
+    """Return the encoded value of a certificate's extension, or None if it is absent."""
+    fields = {tag: body for tag, body, _ in elements(_signed_part(certificate))}
+    if _EXTENSIONS not in fields:
+        return None
+    for _, body, _ in elements(content(fields[_EXTENSIONS], SEQUENCE)):
+        if object_identifier(content(body, OBJECT_IDENTIFIER)) == identifier:
+            *_, (_, value, _) = elements(body)
+            return value
+    return None
+
+
 def first_certificate(data: bytes) -> bytes:
     """Return the certificate at the start of ``data``. Raises DerError if there is none."""
     certificate = data[: element(data)[2]]
@@ -147,12 +165,16 @@ def _time(tag: int, text: bytes) -> datetime:
     return time
 
 
+def _signed_part(certificate: bytes) -> bytes:
+    return content(content(certificate, SEQUENCE), SEQUENCE)
+
+
 def _certificate_field(certificate: bytes, index: int) -> bytes:
     """Return the content of a certificate's field number ``index``, counted from 0.
 
     The fields are the serial number, signature algorithm, issuer, validity, subject and public key.
     """
-    fields = list(elements(content(content(certificate, SEQUENCE), SEQUENCE)))
+    fields = list(elements(_signed_part(certificate)))
     if fields and fields[0][0] == CONTEXT_0:  # the optional version
         del fields[0]
     if index >= len(fields) or fields[index][0] != SEQUENCE:

@@ -5,11 +5,12 @@ Neither ``keytool`` nor ``openssl`` is needed.
 """
 
 import ipaddress
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple
 
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.serialization import pkcs12
@@ -152,11 +153,19 @@ class CertificateGenerator:
 
     def trust_jks(self, certificates: Sequence[x509.Certificate], password: str) -> bytes:
         """Return a trust store in JKS format, which every Java version reads."""
-        return self._jks(Store(trusted=_trusted(certificates)), password)
+        return self._jks(Store(trusted=_trusted(map(_der, certificates))), password)
 
-    def trust_pkcs12(self, certificates: Sequence[x509.Certificate], password: str) -> bytes:
-        """Return a PKCS12 trust store that Java 8 and later can read."""
-        return write_trusted(_trusted(certificates), password, random_bytes=self._random_bytes)
+    def trust_files(self, certificates: Sequence[bytes], password: str) -> list[GeneratedFile]:
+        """Return the clients' trust store in each supported format, given DER certificates."""
+        entries = _trusted(certificates)
+        as_pkcs12 = write_trusted(entries, password, random_bytes=self._random_bytes)
+        text = b"".join(pem.encode("CERTIFICATE", each) for each in certificates)
+        return [
+            GeneratedFile("client.truststore.jks", self._jks(Store((), entries), password), False),
+            GeneratedFile("client.truststore.p12", as_pkcs12, False),
+            GeneratedFile("client.truststore.pem", text, False),
+            GeneratedFile("ca.crt", text, False),
+        ]
 
     def key_jks(
         self, issued: Sequence[tuple[str, IssuedCertificate]], authority: Authority, password: str
@@ -173,22 +182,9 @@ class CertificateGenerator:
         return jks.write(store, password, now_ms=self._now_ms, random_bytes=self._random_bytes)
 
 
-def trust_files(
-    maker: CertificateGenerator, certificates: Sequence[x509.Certificate], password: str
-) -> list[GeneratedFile]:
-    """Return the clients' trust store in each supported format."""
-    text = b"".join(map(certificate_pem, certificates))
-    return [
-        GeneratedFile("client.truststore.jks", maker.trust_jks(certificates, password), False),
-        GeneratedFile("client.truststore.p12", maker.trust_pkcs12(certificates, password), False),
-        GeneratedFile("client.truststore.pem", text, False),
-        GeneratedFile("ca.crt", text, False),
-    ]
-
-
-def _trusted(certificates: Sequence[x509.Certificate]) -> tuple[TrustedEntry, ...]:
+def _trusted(certificates: Iterable[bytes]) -> tuple[TrustedEntry, ...]:
     return tuple(
-        TrustedEntry(f"{_AUTHORITY_ALIAS}{number or ''}", _der(each))
+        TrustedEntry(f"{_AUTHORITY_ALIAS}{number or ''}", each)
         for number, each in enumerate(certificates)
     )
 
@@ -219,7 +215,7 @@ def read_authority(certificate: bytes, key: bytes) -> Authority:
     try:
         loaded = x509.load_pem_x509_certificate(certificate)
         private = serialization.load_pem_private_key(key, None)
-    except (ValueError, TypeError) as error:
+    except (ValueError, TypeError, UnsupportedAlgorithm, x509.InvalidVersion) as error:
         raise KeyStoreError(f"the certificate or key cannot be read: {error}") from None
     if not isinstance(private, PrivateKey):
         raise KeyStoreError("the key is neither RSA nor EC")
@@ -266,7 +262,7 @@ def client_files(
     root = certificate_pem(authority.certificate)
     combined = key_pem(issued.key) + certificate_pem(issued.certificate) + root
     return [
-        *trust_files(maker, [authority.certificate], trust_password),
+        *maker.trust_files([_der(authority.certificate)], trust_password),
         GeneratedFile(
             "client.keystore.jks", maker.key_jks((("client", issued),), authority, password), True
         ),

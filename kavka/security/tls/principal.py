@@ -8,25 +8,14 @@ import re
 from typing import Final
 
 from kavka.config.option import ConfigError
-from kavka.security.tls import der
+from kavka.security.tls import der, names
 
 _KEY: Final = "ssl.principal.mapping.rules"
 
-_KEYWORDS: Final = {
-    "2.5.4.3": "CN",
-    "2.5.4.6": "C",
-    "2.5.4.7": "L",
-    "2.5.4.8": "ST",
-    "2.5.4.9": "STREET",
-    "2.5.4.10": "O",
-    "2.5.4.11": "OU",
-    "0.9.2342.19200300.100.1.25": "DC",
-    "0.9.2342.19200300.100.1.1": "UID",
-}
 # UTF8, Printable, Teletex, IA5, General, Universal, BMPString: Java prints these as text and
 # decodes all of them as UTF-8. It prints other types as hexadecimal DER.
 _TEXTS: Final = frozenset((0x0C, 0x13, 0x14, 0x16, 0x1B, 0x1C, 0x1E))
-_ESCAPED: Final = ',=+<>#;"\\'
+_ALSO_ESCAPED: Final = "=#"
 
 
 class PrincipalMappingError(Exception):
@@ -35,31 +24,14 @@ class PrincipalMappingError(Exception):
 
 def distinguished_name(certificate: bytes) -> str:
     """Return the subject of a DER certificate. Raises DerError if it is malformed."""
-    names = [
-        "+".join(_attribute(body) for _, body, _ in der.elements(relative))
-        for _, relative, _ in der.elements(der.subject(certificate))
-    ]
-    return ",".join(reversed(names))
+    return names.joined(der.subject(certificate), _as_in_java)
 
 
-def _attribute(body: bytes) -> str:
-    (_, identifier, _), (tag, value, encoded) = der.elements(body)
-    dotted = der.object_identifier(identifier)
-    keyword = _KEYWORDS.get(dotted)
-    if keyword is None or tag not in _TEXTS:
-        return f"{keyword or dotted}=#{encoded.hex()}"
-    return f"{keyword}={_escaped(value.decode('utf-8', 'replace'))}"
-
-
-def _escaped(text: str) -> str:
-    out = "".join(
-        f"\\{char}" if char in _ESCAPED else "\\00" if char == "\0" else char for char in text
-    )
-    lead = len(out) - len(out.lstrip(" \r"))
-    trail = len(out.rstrip(" \r"))
-    return "".join(
-        f"\\{char}" if index < lead or index >= trail else char for index, char in enumerate(out)
-    )
+def _as_in_java(attribute: names.Attribute) -> str:
+    keyword = names.KEYWORDS.get(attribute.oid)
+    if keyword is None or attribute.tag not in _TEXTS:
+        return f"{keyword or attribute.oid}=#{attribute.encoded.hex()}"
+    return f"{keyword}={names.escaped(attribute.value.decode('utf-8', 'replace'), _ALSO_ESCAPED)}"
 
 
 # -- rules -------------------------------------------------------------------------------------

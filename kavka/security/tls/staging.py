@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from kavka.config.option import ConfigError
 from kavka.runtime.atomic_file import PRIVATE, make_directory, write_file
 from kavka.security import password_rules
-from kavka.security.tls import pem
+from kavka.security.tls import der, pem
 from kavka.security.tls.context import (
     UPLOAD_PREFIX,
     LoadedContext,
@@ -270,15 +270,12 @@ def _check_with_openssl(staged: Staged) -> LoadedContext:
 
 
 def _check_validity(certificate: bytes) -> None:
-    from cryptography import x509
-
-    found = x509.load_der_x509_certificate(certificate)
+    try:
+        since, until = der.not_before(certificate), der.not_after(certificate)
+    except ValueError as error:
+        raise ConfigError("key_store", f"The key store cannot be used: {error}") from None
     now = datetime.now(UTC)
-    if found.not_valid_after_utc <= now:
-        raise ConfigError(
-            "key_store", f"The certificate expired on {found.not_valid_after_utc:%Y-%m-%d}"
-        )
-    if found.not_valid_before_utc > now:
-        raise ConfigError(
-            "key_store", f"The certificate is valid only from {found.not_valid_before_utc:%Y-%m-%d}"
-        )
+    if until <= now:
+        raise ConfigError("key_store", f"The certificate expired on {until:%Y-%m-%d}")
+    if since > now:
+        raise ConfigError("key_store", f"The certificate is valid only from {since:%Y-%m-%d}")
