@@ -101,8 +101,6 @@ class ControlledClock:
         self._loops.add(loop)
         return loop
 
-    have = register  # the name in earlier releases
-
 
 class ControlledLoop(asyncio.SelectorEventLoop):
     """An event loop that reads its time from a :class:`ControlledClock`.
