@@ -1,6 +1,6 @@
 """The active faults of a test: which requests they match, and when they fire.
 
-``faults.py`` has the public builder for these rules, and ``interceptor.py`` applies them.
+``fault_api.py`` has the public builder for these rules, and ``interceptor.py`` applies them.
 """
 
 import itertools
@@ -165,6 +165,7 @@ class FaultRules:
         self._ids = itertools.count(1)
         self._changed = threading.Condition()
         self.broker_ids: set[int] = set()
+        """The ids of the fixture's brokers, including stopped ones."""
         self.history: deque[Rule] = deque(maxlen=RULES_MAX)
         """The faults since the last reset, including removed ones."""
 
@@ -174,6 +175,7 @@ class FaultRules:
     def add(self, plan: Plan) -> int:
         """Activate a fault and return its id. Raises ValueError if the plan is invalid."""
         _validate(plan)
+        _require_matchable(plan, sorted(self.broker_ids))
         with self._changed:
             if len(self._rules) >= RULES_MAX:
                 raise ValueError(f"at most {RULES_MAX} faults can be active; remove some first")
@@ -183,16 +185,6 @@ class FaultRules:
             self._rules[fault_id] = rule
             self.history.append(rule)
         return fault_id
-
-    def warning(self, fault_id: int) -> str:
-        """Return why a fault can never fire, or "".
-
-        These faults are not rejected, because released versions accept them.
-        """
-        plan = self._rules[fault_id].plan
-        if plan.broker is not None and plan.broker not in self.broker_ids:
-            return f"{plan} can never fire: the broker ids are {sorted(self.broker_ids)}"
-        return _unmatchable(plan, "topic")
 
     def state(self, fault_id: int) -> State:
         """Return a fault's counters. Raises KeyError if it has been removed."""
@@ -278,12 +270,17 @@ def _error_code(error: str | int | None) -> ErrorCode:
         raise ValueError(f"unknown Kafka error {error!r}{hint}") from None
 
 
-def _unmatchable(plan: Plan, selector: str) -> str:
-    if plan.api is None or getattr(plan, selector) is None:
-        return ""
-    if selector in selectors_of(api_key(plan.api)):
-        return ""
-    return f"{plan} can never fire: {plan.api} requests name no {selector}; select a client_id"
+def _require_matchable(plan: Plan, broker_ids: list[int]) -> None:
+    """Raise ValueError if no request can match, as a test would then pass without its fault."""
+    if plan.broker is not None and plan.broker not in broker_ids:
+        raise ValueError(f"{plan} can never fire: the broker ids are {broker_ids}")
+    if plan.api is None:
+        return
+    available = selectors_of(api_key(plan.api))
+    for selector in Target._fields:
+        if getattr(plan, selector) is not None and selector not in available:
+            reason = f"{plan.api} requests name no {selector}; select a client_id"
+            raise ValueError(f"{plan} can never fire: {reason}")
 
 
 def _validate(plan: Plan) -> None:
@@ -301,5 +298,7 @@ def _validate(plan: Plan) -> None:
         raise ValueError(f"partition must be an integer of at least 0, not {plan.partition!r}")
     if plan.group is not None and not (isinstance(plan.group, str) and plan.group):
         raise ValueError(f"group must be a group id, not {plan.group!r}")
-    if problem := _unmatchable(plan, "partition") or _unmatchable(plan, "group"):
-        raise ValueError(problem)
+    if plan.topic is not None and not (isinstance(plan.topic, str) and plan.topic):
+        raise ValueError(f"topic must be the name of one topic, not {plan.topic!r}")
+    if plan.client_id is not None and not isinstance(plan.client_id, str):
+        raise ValueError(f"client_id must be one client id, not {plan.client_id!r}")

@@ -196,9 +196,8 @@ def _chaos_routes(control: "Control", request: Request) -> object:
 def _fault_routes(control: "Control", request: Request) -> object:
     match request.method, request.path:
         case "POST", ["faults"]:
-            added = control.add_fault(Plan(request.body.pop("action", ERROR), **request.body))
-            warning = control.fault_warning(added)
-            return {"id": added, "warning": warning} if warning else {"id": added}
+            plan = Plan(request.body.pop("action", ERROR), **request.body)
+            return {"id": control.add_fault(plan)}
         case "DELETE", ["faults"]:
             control.clear_faults()
         case _:
