@@ -60,8 +60,7 @@ class Guest:
     """A member that subscribes like the group's first one. It runs on the coordinator's loop.
 
     It leaves when the group has been stable for ``seconds``, when ``is_welcome`` returns False, and
-    when it is alone or would have to compute the assignment. It joins a Faust application only with
-    ``imitates_faust``, since pinned seeds must keep their events.
+    when it is alone or would have to compute the assignment.
     """
 
     def __init__(
@@ -71,14 +70,12 @@ class Guest:
         client_id: str,
         seconds: float = math.inf,
         is_welcome: Callable[[], bool] = lambda: True,
-        imitates_faust: bool = False,
     ) -> None:
         self.coordinator = coordinator
         self._group = group
         self._client_id = client_id
         self._seconds = seconds
         self._is_welcome = is_welcome
-        self._imitates_faust = imitates_faust
         self._member_id = ""
         self._stable_since = real_monotonic()
         self._next_request: Callable[[], None] | None = None  # None while it awaits a response
@@ -93,7 +90,7 @@ class Guest:
             )
             self._consumer_heartbeat(beat._replace(owned=frozenset()))
         elif isinstance(group, ClassicGroup) and group.members and group.is_consumer_group:
-            self._join_classic(_imitation(group, self._client_id, self._imitates_faust))
+            self._join_classic(_imitation(group, self._client_id))
         else:
             problem = f"{self._group!r} is not a consumer group with members"
             raise KafkaError(ErrorCode.GROUP_ID_NOT_FOUND, problem)
@@ -154,7 +151,7 @@ class Guest:
         groups.join(self._group, params._replace(member_id=self._member_id), joined)
 
 
-def _imitation(group: ClassicGroup, client_id: str, imitates_faust: bool) -> JoinParams:
+def _imitation(group: ClassicGroup, client_id: str) -> JoinParams:
     """Return the JoinGroup of a new instance of a group's first member. Raises KafkaError."""
     first, protocols = next(iter(group.members)), []
     for name, metadata in first.protocols:
@@ -163,7 +160,7 @@ def _imitation(group: ClassicGroup, client_id: str, imitates_faust: bool) -> Joi
         version = version_of(metadata) if name in _STICKY else 0
         prefix = version.to_bytes(2, "big")
         subscription = read_subscription(prefix + metadata[2:])
-        if name == _FAUST and imitates_faust and (data := _new_worker(subscription.user_data)):
+        if name == _FAUST and (data := _new_worker(subscription.user_data)):
             subscription.user_data = data
             protocols.append((name, metadata[:2] + codec.encode(subscription, version)))
             continue

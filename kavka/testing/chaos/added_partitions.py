@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Final
 
 from kavka.testing.chaos.logs import end_offsets, leader_log
 from kavka.testing.chaos.occasions import Occasions
-from kavka.testing.chaos.plan import ChaosPlan, Event
+from kavka.testing.chaos.plan import Event
 from kavka.testing.chaos.reach import Miss
 from kavka.testing.messages.targets import ClientRequest, Target
 
@@ -21,10 +21,7 @@ _EMPTY_PARTITION: Final = (
 class AddedPartitions:
     """The partitions that chaos has added, and the clients that lack them. Not thread-safe."""
 
-    def __init__(
-        self, plan: ChaosPlan, occasions: Occasions, brokers: Callable[[], Sequence["Broker"]]
-    ) -> None:
-        self._plan = plan
+    def __init__(self, occasions: Occasions, brokers: Callable[[], Sequence["Broker"]]) -> None:
         self._occasions = occasions
         self._brokers = brokers
         self._outdated: dict[str | None, set[str]] = {}  # client ids by topic
@@ -33,7 +30,7 @@ class AddedPartitions:
     def is_due(self, topic: str) -> bool:
         """Count an occasion to add a partition. No operator moves the keys of a compacted topic."""
         logs = (leader_log(each, Target(None, topic, 0)) for each in self._brokers())
-        if self._plan.release >= 8 and any(log is not None and log.config.compact for log in logs):
+        if any(log is not None and log.config.compact for log in logs):
             return False
         return self._occasions.is_due(Event.ADD_PARTITIONS, topic)
 

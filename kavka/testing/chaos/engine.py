@@ -88,11 +88,11 @@ class ChaosRun:
         self._losses = Losses(plan)
         self._reach = reach = Reach()
         note = self._note
-        self._faults = RequestFaults(plan, occasions, note)
+        self._faults = RequestFaults(occasions, note)
         self._disruptions = Disruptions(plan, self._begins)
         self._sessions = AbandonedSessions(selection, expelled, is_running)
         self._history = TopicHistory(plan, lambda event, what: note(event, None, what))
-        self._partitions = AddedPartitions(plan, occasions, brokers)
+        self._partitions = AddedPartitions(occasions, brokers)
         self._rebalances = rebalances = Rebalances(
             plan, occasions, note, reach, expelled, starting_points, brokers, is_running
         )
@@ -108,9 +108,8 @@ class ChaosRun:
 
     def adopt_groups(self) -> None:
         """Follow the consumers that are already running, without waiting for their heartbeats."""
-        if self._plan.release >= 9:
-            for broker in self._brokers():
-                broker.loop.call_soon_threadsafe(self._adopt_groups_of, broker)
+        for broker in self._brokers():
+            broker.loop.call_soon_threadsafe(self._adopt_groups_of, broker)
 
     def _adopt_groups_of(self, broker: "Broker") -> None:
         with self._lock:

@@ -11,24 +11,14 @@ type Names = str | Collection[str]
 
 ALL: Final = "all"
 ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
-_FIRST_RELEASE: Final = 5
-_RELEASE: Final = 10  # raise it when a release adds or changes an event
+AIMED_SUFFIX: Final = ":aimed"  # as in restart@1:aimed
 
-
-def seeds_of(release: int) -> range:
-    """Return the seeds that behave as in release 0.N. All other seeds behave as in 0.5.
-
-    Tests pin seeds, so each release draws from a million of its own, far from the usual choices.
-    """
-    first: int = release * 10**release
-    return range(first, first + 1_000_000)
-
-
-RANDOM_SEEDS: Final = seeds_of(9)  # later seeds differ only for a name like restart@1
+_PLANS: Final = 1_000_000  # a seed's last six digits select its plan
+RANDOM_SEEDS: Final = range(9_000_000_000, 9_000_000_000 + _PLANS)
 SWEEP_SEED: Final = RANDOM_SEEDS.start
-"""The seed of a sweep's runs. It only selects the release, as the run's name is its plan."""
-AIMING_SEED: Final = seeds_of(10).start
-"""The seed with which a sweep repeats an event, to aim it at a consumer that still has work."""
+"""The seed of a sweep's runs. It overrides a marker's seed; the run's name is its plan."""
+_AIMING_SEEDS: Final = range(100_000_000_000, 100_000_000_000 + _PLANS)
+"""The seeds under which a name like ``restart@1`` is aimed without its suffix."""
 
 LATE_PARTITIONS_MAX: Final = 8  # per topic
 STALL_SECONDS: Final = 1.2  # longer than the usual poll timeout
@@ -38,7 +28,7 @@ LONG_OUTAGE_SECONDS: Final = 65.0  # longer than Java's default.api.timeout.ms a
 REFUSAL_SECONDS: Final = 5.0  # at 8 s, a correct application on kafka-go gives up
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
-_EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)  # for the events since 0.7
+_EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)
 
 
 class Event(Enum):
@@ -95,16 +85,9 @@ class Event(Enum):
         """Return whether a line of the report describes this event."""
         return all(part in text for part in self.value[1].split("{}"))
 
-    @property
-    def since(self) -> int:
-        """The N of the release 0.N that added the event."""
-        order = list(Event)
-        if order.index(self) >= order.index(Event.REBALANCE_AT_COMMIT):
-            return 7
-        if order.index(self) >= order.index(Event.ANOTHER_MEMBER):
-            return 6
-        return _FIRST_RELEASE
 
+_DRAWN_EARLIER: Final = tuple(Event)[tuple(Event).index(Event.REBALANCE_AT_COMMIT) :]
+"""The events whose occasion is drawn from ``_EARLIER_TURNS``."""
 
 KEEP_GROUP: Final = (Event.COMMIT_ERROR, Event.COORDINATOR_MOVE, Event.SLOW_JOIN)
 """The events at a group's requests that cause no rebalance."""
@@ -150,7 +133,7 @@ _ONLY_BY_NAME: Final = (Event.LONG_OUTAGE, Event.REFUSED_CONNECTIONS)
 
 def parse_event(text: str) -> tuple[Event, int | None]:
     """Return the event and the occasion of a name like ``expel@2``. Raises ValueError."""
-    name, separator, number = text.partition("@")
+    name, separator, number = text.removesuffix(AIMED_SUFFIX).partition("@")
     event = Event.named(name)
     if not separator:
         return event, None
@@ -187,6 +170,7 @@ class Selection(NamedTuple):
             parsed[field] = tuple(names)
         selection = cls(**parsed)
         selection.named_events()
+        selection._check_aim()
         for name in selection.exclude:
             Event.named(name)
         return selection
@@ -199,12 +183,35 @@ class Selection(NamedTuple):
                 raise ValueError(f"the chaos event {event} is named with two different occasions")
         return named
 
-    def random_seeds(self) -> range:
-        """Return the seeds to draw from. Tests pin names too, so these keep their effect of 0.8."""
-        return seeds_of(8) if self.named_events() else RANDOM_SEEDS
+    def _check_aim(self) -> None:
+        for name in self.events:
+            if name.endswith(AIMED_SUFFIX) and self._aimable_event() is None:
+                raise ValueError(
+                    f"cannot aim {name!r}: name a single chaos event with its occasion, as in "
+                    f"restart@1{AIMED_SUFFIX}; these can be aimed: {', '.join(map(str, AIMABLE))}"
+                )
 
-    def allows(self, event: Event, release: int = _RELEASE) -> bool:
-        """Return whether a seed of a release may have an event."""
+    def _aimable_event(self) -> tuple[Event, int] | None:
+        if len(self.events) != 1:
+            return None
+        for event, occasion in self.named_events().items():
+            if occasion and event in AIMABLE:
+                return event, occasion
+        return None
+
+    def aimed_event(self) -> tuple[Event, int] | None:
+        """Return the event and the occasion of a selection like ``restart@1:aimed``."""
+        is_aimed = any(each.endswith(AIMED_SUFFIX) for each in self.events)
+        return self._aimable_event() if is_aimed else None
+
+    def under(self, seed: int) -> "Selection":
+        """Return the selection with a name that says so, if the seed aims its event."""
+        if seed in _AIMING_SEEDS and self._aimable_event() and not self.aimed_event():
+            return self._replace(events=(self.events[0] + AIMED_SUFFIX,))
+        return self
+
+    def allows(self, event: Event) -> bool:
+        """Return whether a plan may have an event."""
         if str(event) in self.exclude:
             return False
         if event in self.named_events():
@@ -212,7 +219,7 @@ class Selection(NamedTuple):
         if event in _ONLY_BY_NAME:
             return False
         is_default = not self.events and event not in _OPTIONAL
-        return (is_default or ALL in self.events) and event.since <= release
+        return is_default or ALL in self.events
 
     def single_runs(self, occasions: Mapping[str, int], depth: int) -> list[str]:
         """Name the runs of a sweep, given how many occasions each event had in the test."""
@@ -251,25 +258,22 @@ class ChaosPlan:
         """The number of the occasion on which each event fires."""
         self.fetch_records = 0  # per partition; 0: no limit
         self.lateness = [0.0] * LATE_PARTITIONS_MAX
-        release, number = _split_seed(seed)
-        self.release = max(release, _first_release_with(selection))
-        """The release whose events the seed has, and whose behaviour they keep."""
 
-        self._draw(number)
+        self._draw(seed % _PLANS)
         for event, occasion in selection.named_events().items():
             if occasion is None:
                 self._include(event)
             else:
                 self._pin(event, occasion)
         for event in Event:
-            if not selection.allows(event, self.release):
+            if not selection.allows(event):
                 self._drop(event)
         self.turns = {each: self.turns[each] for each in Event if each in self.turns}
 
         pinned = [each for each in self.turns if selection.named_events().get(each)]
-        self.held_for = [each for each in pinned if each in AT_HEARTBEAT and self.release >= 9]
+        self.held_for = [each for each in pinned if each in AT_HEARTBEAT]
         """The events for which records are held back. With drawn events, waits would add up."""
-        self.aimed = _aimed_event(selection) if self.release >= 10 else None
+        self.aimed = selection.under(seed).aimed_event()
         """The event that waits for a consumer with work, and its occasion. It may be excluded."""
 
     def is_aimed(self, event: Event) -> bool:
@@ -283,7 +287,7 @@ class ChaosPlan:
         return f"{event}@{1 if event in _ONE_OCCASION else self.turns.get(event, 1)}"
 
     def _draw(self, number: int) -> None:
-        """Draw from all events. Released seeds depend on the order of the calls of ``random``."""
+        """Draw from all events. Pinned seeds depend on the order of the calls of ``random``."""
         random = Random(number)
         for position, event in enumerate(Event):
             if event is Event.SMALL_FETCHES:
@@ -292,10 +296,10 @@ class ChaosPlan:
                 self.lateness = random.choices(_LATE_SECONDS, k=LATE_PARTITIONS_MAX)
             else:
                 if random.random() < event.value[0]:
-                    turn = random.choice(_TURNS if event.since < 7 else _EARLIER_TURNS)
+                    turn = random.choice(_EARLIER_TURNS if event in _DRAWN_EARLIER else _TURNS)
                     self.turns[event] = 1 if event in _AT_FIRST else turn
                 is_its_round = (number - position) % ROUND == 0
-                if is_its_round and self.release >= 7:
+                if is_its_round:
                     self.turns[event] = 1
 
     def _include(self, event: Event) -> None:
@@ -322,43 +326,3 @@ class ChaosPlan:
             self.lateness = [0.0] * LATE_PARTITIONS_MAX
         else:
             self.turns.pop(event, None)
-
-
-def describe_omissions(seed: int, selection: Selection) -> str:
-    """Say which selected events a seed is too old for, or return "" if there are none."""
-    release = ChaosPlan(seed, selection).release
-    selected = filter(selection.allows, Event)
-    omitted = [str(each) for each in selected if not selection.allows(each, release)]
-    if not omitted:
-        return ""
-    return (
-        f"seeds of release 0.{release} omit {', '.join(omitted)}. "
-        f"Seeds from {RANDOM_SEEDS.start} to {RANDOM_SEEDS[-1]} have these too"
-    )
-
-
-def _aimed_event(selection: Selection) -> tuple[Event, int] | None:
-    """Return the event and the occasion of a selection like ``restart@1``, if it can be aimed."""
-    if len(selection.events) != 1:
-        return None
-    for event, occasion in selection.named_events().items():
-        if occasion and event in AIMABLE:
-            return event, occasion
-    return None
-
-
-def _split_seed(seed: int) -> tuple[int, int]:
-    """Return a seed's release, and its number among that release's seeds."""
-    for release in range(_FIRST_RELEASE + 1, _RELEASE + 1):
-        if seed in seeds_of(release):
-            return release, seed - seeds_of(release).start
-    return _FIRST_RELEASE, seed
-
-
-def _first_release_with(selection: Selection) -> int:
-    """Return the first release that understood a selection."""
-    if any(selection.named_events().values()):
-        return 8
-    if ALL in selection.events:
-        return 7
-    return _FIRST_RELEASE

@@ -111,8 +111,7 @@ class Rebalances:
             if is_leaving:
                 group.has_records, group.busy_until = False, 0.0
                 guest.remove(request.broker, name, events.CHAOS_GUEST)  # a test may expect Empty
-                if self._plan.release >= 7:
-                    self._await_restart(name, group)
+                self._await_restart(name, group)
             elif request.api in ("SyncGroup", "OffsetFetch"):
                 if group.event is None:
                     awaits_assignment = group.holdback is not None and request.api == "SyncGroup"
@@ -174,14 +173,8 @@ class Rebalances:
         if broker.groups.registry.status(name) is not ErrorCode.NONE:
             return
         if event is Event.ANOTHER_MEMBER:
-            self.groups[name].guest = member = guest.Guest(
-                broker,
-                name,
-                events.CHAOS_GUEST,
-                _GUEST_SECONDS,
-                self._is_running,
-                imitates_faust=self._plan.release >= 9,
-            )
+            member = guest.Guest(broker, name, events.CHAOS_GUEST, _GUEST_SECONDS, self._is_running)
+            self.groups[name].guest = member
             try:
                 member.join()
             except KafkaError as error:
@@ -246,8 +239,7 @@ class Rebalances:
         """Count a delivery of records as an occasion for the groups that have received it."""
         readers = {(request.client_id, each.topic) for each in targets}
         for name, group in self.groups.items():
-            is_gone = group.has_left and self._plan.release >= 9  # its client id may live on
-            if group.readers & readers and not is_gone:
+            if group.readers & readers and not group.has_left:  # its client id may live on
                 group.has_records = True
                 if group.holdback is not None:
                     group.holdback.on_delivery(targets)

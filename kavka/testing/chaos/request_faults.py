@@ -6,7 +6,7 @@ from typing import Final
 from kavka.testing.brokers.expelled import has_consumer_protocol
 from kavka.testing.chaos.disruptions import Effect
 from kavka.testing.chaos.occasions import Note, Occasions
-from kavka.testing.chaos.plan import ChaosPlan, Event
+from kavka.testing.chaos.plan import Event
 from kavka.testing.faults.fault_rules import DISCONNECT, ERROR, LOSE_RESPONSE, Plan
 from kavka.testing.messages.targets import ClientRequest
 
@@ -28,8 +28,7 @@ _CLASSIC_ONLY: Final = (Event.ILLEGAL_GENERATION, Event.REBALANCE_AT_COMMIT)
 class RequestFaults:
     """The faults of one run. Not thread-safe."""
 
-    def __init__(self, plan: ChaosPlan, occasions: Occasions, note: Note) -> None:
-        self._plan = plan
+    def __init__(self, occasions: Occasions, note: Note) -> None:
         self._occasions = occasions
         self._note = note
         self._failing_commits: Counter[str] = Counter()  # how many more, by group
@@ -48,7 +47,7 @@ class RequestFaults:
                 continue
             if due := [each for each in subjects if self._occasions.is_due(event, each)]:
                 self._note(event, request, " and ".join(due))
-                if event is Event.COMMIT_ERROR and self._plan.release >= 7:
+                if event is Event.COMMIT_ERROR:
                     self._failing_commits[due[0]] = _COMMIT_ATTEMPTS - 1
                 return event, plan, 0.0
         return None

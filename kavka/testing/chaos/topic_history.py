@@ -27,7 +27,6 @@ class TopicHistory:
 
     def __init__(self, plan: ChaosPlan, note: Callable[[Event, object], None]) -> None:
         self._events = plan.turns.keys()
-        self._spares_compacted = plan.release >= 9
         self._note = note
         self.occasions: set[Event] = set()
         """The events that had an occasion."""
@@ -62,7 +61,7 @@ class TopicHistory:
         log = leader_log(broker, target)
         if log is None:
             return
-        if log.config.compact and self._spares_compacted:
+        if log.config.compact:
             return  # a framework would wait for its new changelog's last record
         for event in (Event.OUT_OF_RANGE, Event.LOG_START):
             if log.log_end_offset == 0 and self._due(event):

@@ -262,7 +262,7 @@ def thread_errors(item: pytest.Item) -> list[BaseException]:
 
 def _choose_seed(item: pytest.Item, options: _ChaosOptions) -> int | None:
     """Return the seed of a test's run, or None if any will do."""
-    from kavka.testing.chaos.plan import ROUND
+    from kavka.testing.chaos.plan import RANDOM_SEEDS, ROUND
 
     run: int | None = item.callspec.params.get(_RUN) if hasattr(item, "callspec") else None
     if options.seed is not None:
@@ -271,7 +271,7 @@ def _choose_seed(item: pytest.Item, options: _ChaosOptions) -> int | None:
         return seed
     if run is None:
         return None
-    return Random().choice(selection_of(item).random_seeds()[run % ROUND :: ROUND])
+    return Random().choice(RANDOM_SEEDS[run % ROUND :: ROUND])
 
 
 def _earlier_seed(item: pytest.Item) -> int | None:
@@ -321,7 +321,7 @@ def command(item: pytest.Item, *options: str, events: Sequence[str] = ()) -> str
 
 
 def _is_named_run(item: pytest.Item) -> bool:
-    """Return whether a test runs under a name like ``expel@2``, so that its seed has no effect."""
+    """Return whether a test runs under a name like ``expel@2``, which is its whole plan."""
     selection = selection_of(item)
     return len(selection.events) == 1 and any(selection.named_events().values())
 
@@ -384,10 +384,11 @@ def describe(broker: "BrokerFixture") -> str:
 def describe_run(item: pytest.Item, broker: "BrokerFixture") -> str:
     """Return a broker's report, in which the name of a run replaces its seed."""
     text = describe(broker)
-    if not _is_named_run(item):
+    seed = _chaos_seeds(item).get(broker)
+    if seed is None or not _is_named_run(item):
         return text
-    (name,) = selection_of(item).events
-    return text.replace(f"Seed {_chaos_seeds(item).get(broker)}\n", f"Run {name}\n")
+    (name,) = selection_of(item).under(seed).events
+    return text.replace(f"Seed {seed}\n", f"Run {name}\n")
 
 
 def outcome_of(broker: "BrokerFixture") -> "ChaosOutcome":
@@ -401,8 +402,6 @@ def outcome_of(broker: "BrokerFixture") -> "ChaosOutcome":
 
 
 def _report_chaos(item: pytest.Item, call: Any, report: Any, broker: "BrokerFixture") -> None:
-    from kavka.testing.chaos.plan import describe_omissions
-
     seed = _chaos_seeds(item)[broker]
     outcome = outcome_of(broker)
     is_expected = report.skipped or hasattr(report, "wasxfail")
@@ -410,7 +409,6 @@ def _report_chaos(item: pytest.Item, call: Any, report: Any, broker: "BrokerFixt
         _judge(item, call, report, outcome)
     with suppress(Exception):  # the broker may be out of reach
         report.kavka_events += len(broker.control.chaos().events)
-    report.kavka_omissions = describe_omissions(seed, selection_of(item))
     if report.failed:
         _keep_seed(item, seed)
         text = describe_run(item, broker) + _next_steps(item, seed, outcome.events)
@@ -455,13 +453,11 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
     if is_sweep(config.option):
         return
     counts: dict[str, int] = {}
-    omissions: set[str] = set()
     stats = terminalreporter.stats
     for reports in stats.values():
         for report in reports:
             if hasattr(report, "kavka_events"):  # each subtest reports the count so far
                 counts[report.nodeid] = max(report.kavka_events, counts.get(report.nodeid, 0))
-                omissions.add(getattr(report, "kavka_omissions", ""))
     write = terminalreporter.write_line
     if counts:
         total, tests = sum(counts.values()), len(counts)
@@ -472,8 +468,6 @@ def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> Non
         write(f"Kavka chaos: no event fired in {len(quiet)} of them, such as:")
         for test in quiet if config.option.verbose > 0 else quiet[:_QUIET_TESTS_SHOWN]:
             write(f"  {test}")
-    for text in sorted(omissions - {""}):
-        write(f"Kavka chaos: {text}")
     failed = [each for each in stats.get("failed", ()) if hasattr(each, "kavka_problem")]
     for problem, count in Counter(each.kavka_problem for each in failed).most_common():
         write(f"Kavka chaos: {count} failed with {problem}")

@@ -15,6 +15,7 @@ import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
+from kavka.testing.chaos.plan import SWEEP_SEED
 from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
 from kavka.testing.sweep import short_waits
@@ -264,8 +265,8 @@ class _Sweep:
             if self._rules.timeout:
                 options.append(f"--kavka-chaos-timeout={self._rules.timeout:g}")
         else:
-            options.append(f"--kavka-chaos-seed={run.seed}")
-        return hooks.command(item, *options, events=[run.name])
+            options.append(f"--kavka-chaos-seed={SWEEP_SEED}")
+        return hooks.command(item, *options, events=[run.full_name])
 
     def _show(self, line: str) -> None:
         terminal = self._config.pluginmanager.get_plugin("terminalreporter")

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kavka.runtime.clock import real_monotonic
+from kavka.testing.chaos.plan import SWEEP_SEED
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.fixtures.base import BrokerFixture
 from kavka.testing.plugin import hooks
@@ -20,7 +21,7 @@ from kavka.testing.plugin.sweep_brokers import BrokerWatch, ports_of
 class RunChaos:
     """The hooks that keep a test's brokers under chaos, and what those brokers have seen."""
 
-    def __init__(self, brokers: BrokerWatch, seed: int) -> None:
+    def __init__(self, brokers: BrokerWatch) -> None:
         self.exceeds_options = False
         """Whether the run has had chaos that the same options would not start outside a sweep."""
         self.has_own_chaos = False
@@ -28,7 +29,6 @@ class RunChaos:
         self.ended_reports: list[str] = []
         """The reports of disturbed brokers, from before the test stopped or reset them."""
         self._brokers = brokers
-        self._seed = seed
         self._is_in_call = False
         self._began_at: float | None = None
         self._returned: set[BrokerFixture] = set()  # by fixtures
@@ -99,7 +99,7 @@ class RunChaos:
         if broker._why_out_of_reach() is not None:
             self._unreachable_ports |= ports_of(broker)
         elif hooks.has_started_chaos(item, broker):
-            hooks.follow_plan(item, broker, self._seed)
+            hooks.follow_plan(item, broker, SWEEP_SEED)
             self.exceeds_options = True
         elif broker.control.chaos().seed is not None:
             self.has_own_chaos = True
@@ -123,7 +123,7 @@ class RunChaos:
             seed = broker.control.chaos().seed
         except Exception:  # the broker is out of reach, so its last outcome stands
             return
-        if seed != self._seed:
+        if seed != SWEEP_SEED:
             self.has_own_chaos = True
         elif any(outcome := hooks.outcome_of(broker)):
             self._latest[broker] = outcome

@@ -17,13 +17,13 @@ from typing import Any, Final
 import pytest
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SWEEP_SEED, Event, Selection
+from kavka.testing.chaos.plan import SWEEP_SEED, Selection
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.plugin import hooks, sweep_brokers, verdicts
 from kavka.testing.plugin.sweep_chaos import RunChaos
 from kavka.testing.plugin.sweep_children import Children
 from kavka.testing.plugin.sweep_process import JOB_FILE, RESULT_FILE, Job, Result
-from kavka.testing.sweep.attempts import AIMED, Coverage, Run
+from kavka.testing.sweep.attempts import AIMED, UNDISTURBED, Coverage, Run
 from kavka.testing.sweep.supervisor import EXIT_SECONDS
 
 _STDERR: Final = 2
@@ -55,16 +55,11 @@ def pytest_configure(config: pytest.Config) -> None:
     job = Job(**json.loads((folder / JOB_FILE).read_text()))
     config.args[:] = [job.test]
     vars(config.option).update(_OVERRIDES, basetemp=str(folder / "tmp"))
-    if job.run is None:
-        config.option.kavka_chaos_seed = SWEEP_SEED
-        config.option.kavka_chaos_exclude = list(map(str, Event))
-    else:
-        run = Run(job.run, job.mode)
-        selection = run.selection(Selection())
-        config.option.kavka_chaos_seed = run.seed
-        config.option.kavka_chaos_events = list(selection.events)
-        config.option.kavka_chaos_exclude = list(selection.exclude)
-    chaos = RunChaos(sweep_brokers.watch(config), config.option.kavka_chaos_seed)
+    selection = UNDISTURBED if job.run is None else Run(job.run, job.mode).selection(Selection())
+    config.option.kavka_chaos_seed = SWEEP_SEED
+    config.option.kavka_chaos_events = list(selection.events)
+    config.option.kavka_chaos_exclude = list(selection.exclude)
+    chaos = RunChaos(sweep_brokers.watch(config))
     config.pluginmanager.register(chaos)
     config.pluginmanager.register(_Run(job, folder / RESULT_FILE, chaos))
 

@@ -4,13 +4,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.testing.chaos.consequences import LOST
-from kavka.testing.chaos.plan import AIMING_SEED, SWEEP_SEED, Event, Selection, parse_event
+from kavka.testing.chaos.plan import AIMED_SUFFIX, ALL, Event, Selection, parse_event
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.sweep.findings import CRASH, Verdict
 
 PLAIN: Final = "plain"  # the event fires at its occasion, whoever meets it
 AIMED: Final = "aimed"  # records are held back, so that a consumer has work after the event
 CONTROL: Final = "control"  # records are held back in the same way, but the event does not fire
+
+UNDISTURBED: Final = Selection(events=(ALL,), exclude=tuple(map(str, Event)))
+"""The selection of the run that only counts occasions. It overrides an aimed name."""
 
 
 class Run(NamedTuple):
@@ -25,14 +28,14 @@ class Run(NamedTuple):
         return parse_event(self.name)[0]
 
     @property
-    def seed(self) -> int:
-        """The seed under which the name has this mode's effect."""
-        return SWEEP_SEED if self.mode == PLAIN else AIMING_SEED
+    def full_name(self) -> str:
+        """The name that selects this very run, such as ``restart@1:aimed``."""
+        return self.name if self.mode == PLAIN else self.name + AIMED_SUFFIX
 
     def selection(self, clients: Selection) -> Selection:
         """Return the run's selection, with the clients of another."""
         excluded = (str(self.event),) if self.mode == CONTROL else ()
-        return clients._replace(events=(self.name,), exclude=excluded)
+        return clients._replace(events=(self.full_name,), exclude=excluded)
 
 
 class Coverage(NamedTuple):

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Final, NamedTuple
 
-from kavka.testing.chaos.plan import ALL, Event, Selection, parse_event
+from kavka.testing.chaos.plan import AIMED_SUFFIX, ALL, Event, Selection, parse_event
 from kavka.testing.chaos.reach import LEFT_GROUP
 from kavka.testing.sweep.attempts import AIMED, CONTROL, Attempt, Run
 from kavka.testing.sweep.findings import (
@@ -88,16 +88,21 @@ class Sweep(NamedTuple):
         if may_expect_outage and not selection.allows(refusal):
             summary.lacks_refusal = bool(runs_with(str(refusal)))
         if is_limited:
-            return runs
+            return [each + AIMED_SUFFIX for each in runs] if selection.aimed_event() else runs
         runs += [each for each in runs_with() if each not in runs]
         untried = [str(parse_event(each)[0]) for each in runs_with(ALL) if each not in runs]
         summary.optional_events = list(dict.fromkeys(untried))
         return runs
 
     def trial(self, name: str, attempt: Attempter) -> Trial:
-        """Cause an event at its occasion, and again with held records if a consumer missed it."""
-        plain = Run(name)
-        aimed = Run(name, AIMED)
+        """Cause an event at its occasion, and again with held records if a consumer missed it.
+
+        A name like ``restart@1:aimed`` gets only the run with held records.
+        """
+        plain = Run(name.removesuffix(AIMED_SUFFIX))
+        aimed = Run(plain.name, AIMED)
+        if name == aimed.full_name:
+            return {aimed: attempt(aimed)}
         if plain.event is Event.LONG_OUTAGE:  # too long to spend on a test's producer first
             result = attempt(aimed)
             return {aimed: result} if result.has_fired else {plain: attempt(plain)}

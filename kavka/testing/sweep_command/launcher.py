@@ -13,7 +13,7 @@ from kavka.config.listeners import SCHEMA_REGISTRY_SETTING
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers.report import as_text
-from kavka.testing.chaos.plan import Selection
+from kavka.testing.chaos.plan import SWEEP_SEED, Selection
 from kavka.testing.control import Control
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.fixtures.broker import Kavka
@@ -61,7 +61,6 @@ class Result(NamedTuple):
 class Conditions(NamedTuple):
     """The chaos of one run, and what ends the run early."""
 
-    seed: int
     selection: Selection
     limit: Callable[[int], float]  # in seconds, given the subjects so far
     aborted: threading.Event
@@ -78,7 +77,7 @@ class Launcher(NamedTuple):
     def run(self, conditions: Conditions, output: Path) -> Result:
         """Run the command under the selected events. Raises ConfigError and StartupError."""
         with Kavka(self.settings) as broker:
-            chaos = _Chaos(broker.control, conditions.seed, conditions.selection)
+            chaos = _Chaos(broker.control, conditions.selection)
             chaos.start()
             with closing(ControlServer(broker.control, chaos.reset)) as server:
                 addresses = {"bootstrap_servers": broker.bootstrap_servers, "control": server.url}
@@ -124,16 +123,15 @@ def _filled(text: str, addresses: Mapping[str, str]) -> str:
 class _Chaos:
     """The chaos of a run, which starts again whenever a test resets the broker."""
 
-    def __init__(self, control: Control, seed: int, selection: Selection) -> None:
+    def __init__(self, control: Control, selection: Selection) -> None:
         self.outcomes: list[ChaosOutcome] = []
         self.report = ""  # the broker's latest state after an event
         self.has_clients = False
         self._control = control
-        self._seed = seed
         self._selection = selection
 
     def start(self) -> None:
-        self._control.start_chaos(self._seed, **self._selection._asdict())
+        self._control.start_chaos(SWEEP_SEED, **self._selection._asdict())
 
     def observe(self) -> None:
         outcome = self._control.chaos_outcome()

@@ -9,8 +9,8 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from kavka.testing.chaos.plan import SWEEP_SEED, Event, Selection
-from kavka.testing.sweep.attempts import PLAIN, Attempt, Coverage, Run
+from kavka.testing.chaos.plan import Selection
+from kavka.testing.sweep.attempts import PLAIN, UNDISTURBED, Attempt, Coverage, Run
 from kavka.testing.sweep.findings import Finding
 from kavka.testing.sweep.report import OptionNames, conclusion
 from kavka.testing.sweep.runs import Summary, Sweep
@@ -119,9 +119,9 @@ class Session:
 
     def _run_undisturbed(self, complaint: str) -> Result:
         self._show("Running the command undisturbed")
-        selection = self._selection._replace(exclude=tuple(map(str, Event)))
+        selection = self._selection._replace(events=UNDISTURBED.events, exclude=UNDISTURBED.exclude)
         limit = self._rules.undisturbed_limit()
-        result = self._run("undisturbed", SWEEP_SEED, selection, lambda _: limit)
+        result = self._run("undisturbed", selection, lambda _: limit)
         if result.status != 0:
             self._show(_end_of_output(result))
             if result.status is None:
@@ -136,7 +136,7 @@ class Session:
             return self._rules.limit(run, undisturbed.seconds, min(subjects, undisturbed.subjects))
 
         name = run.name if run.mode == PLAIN else f"{run.name}-{run.mode}"
-        result = self._run(name, run.seed, run.selection(self._selection), limit)
+        result = self._run(name, run.selection(self._selection), limit)
         failures = verdicts.judge(result, result.limit)
         has_fired = any(each.events for each in result.outcomes)
         report = (
@@ -147,18 +147,16 @@ class Session:
         if has_passed or self._aborted.is_set():
             result.output.unlink()
         gave_up = verdicts.impatience(run.name, result, failures.values())
-        command = self._repeat(f"--events={run.name}")
+        command = self._repeat(f"--events={run.full_name}")
         coverage = Coverage.of(result.outcomes)
         return Attempt(
             failures, has_fired, command, report, result.untried, gave_up, coverage, is_unjudged
         )
 
-    def _run(
-        self, name: str, seed: int, selection: Selection, limit: Callable[[int], float]
-    ) -> Result:
+    def _run(self, name: str, selection: Selection, limit: Callable[[int], float]) -> Result:
         """Run the command. Raises SweepError if it passes without using the broker."""
         path = self._folder / f"{next(self._numbers):02}-{name}.log"
-        result = self._launcher.run(Conditions(seed, selection, limit, self._aborted), path)
+        result = self._launcher.run(Conditions(selection, limit, self._aborted), path)
         if result.status == 0 and not result.has_clients:
             self._show(_end_of_output(result))
             is_selective = selection.clients or selection.exclude_clients
