@@ -13,7 +13,7 @@ ALL: Final = "all"
 ROUND: Final = 10  # among this many consecutive seeds, each event fires on its first occasion
 AIMED_SUFFIX: Final = ":aimed"  # as in restart@1:aimed
 
-_PLANS: Final = 1_000_000  # a seed's last six digits select its plan
+_PLANS: Final = 1_000_000  # a seed's remainder selects its plan
 RANDOM_SEEDS: Final = range(9_000_000_000, 9_000_000_000 + _PLANS)
 SWEEP_SEED: Final = RANDOM_SEEDS.start
 """The seed of a sweep's runs. It overrides a marker's seed; the run's name is its plan."""
