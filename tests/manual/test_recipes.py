@@ -5,7 +5,9 @@ import subprocess
 
 import pytest
 
+from kavka.config.properties import parse
 from tests.manual.blocks import PAGES, ROOT, blocks
+from tests.support.cli import run
 from tests.support.prerequisites import needs_programs
 
 # A command with its target, and with its here-document, if any.
@@ -28,11 +30,26 @@ def test_the_recipes_are_found():
     assert len(RECIPES) >= 7
 
 
+@pytest.fixture(scope="module")
+def certs(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("certs")
+    assert run("certs", "generate", "--dir", str(directory)).returncode == 0
+    return directory
+
+
+@pytest.mark.parametrize("name", ["server.tls.properties", "client.keystore.properties"])
+@pytest.mark.parametrize("ending", ["", "\n", "\r\n", "\\\n"])
+def test_generated_settings_can_be_appended_to_any_last_line(certs, name, ending):
+    generated = (certs / name).read_text()
+    first, *added = parse(f"log.dirs=/var/lib/kavka{ending}{generated}")
+    assert first.value == "/var/lib/kavka"
+    assert [each.name for each in added] == [each.name for each in parse(generated)]
+
+
 @pytest.mark.parametrize("ending", ["", "\n"], ids=["without a final newline", "with one"])
 @pytest.mark.parametrize("place", RECIPES)
-def test_appending_keeps_the_last_line(tmp_path, place, ending):
-    (tmp_path / "certs").mkdir()
-    (tmp_path / "certs/server.tls.properties").write_text("ssl.keystore.location=store\n")
+def test_appending_keeps_the_last_line(tmp_path, certs, place, ending):
+    (tmp_path / "certs").symlink_to(certs)
     (tmp_path / "target").write_text(f"log.dirs=/var/lib/kavka{ending}")
     before, _, after = RECIPES[place]
     done = shell(f"{before}target{after}", tmp_path)
