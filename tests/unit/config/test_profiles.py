@@ -26,6 +26,7 @@ def test_the_managed_profile_has_the_documented_ports(profile: str) -> None:
             "zookeeper.connect": "zk:2181",
             "host.name": "10.0.0.1",
             "ssl.keystore.location": "/keys",
+            "sasl.required": "false",
         }
     )
     assert [(e.name, e.protocol, e.host, e.port) for e in config.listeners] == [
