@@ -118,7 +118,9 @@ def test_a_new_broker_keeps_its_host_when_the_first_ones_listeners_were_edited(p
     [
         ("managed", {}, True),
         ("default", {"zookeeper.set.acl": "True"}, True),
-        ("default", {}, False),
+        ("default", {}, True),
+        ("strict", {}, True),
+        ("default", {"zookeeper.set.acl": "false"}, False),
     ],
 )
 def test_brokers_get_a_zookeeper_login_for_acls(plan, tmp_path, profile, settings, has_acls):
@@ -127,7 +129,7 @@ def test_brokers_get_a_zookeeper_login_for_acls(plan, tmp_path, profile, setting
     (folder / "certs").mkdir()
     (folder / "certs" / "server.tls.properties").touch()
     written = files.broker_settings(folder, instance, instance.nodes[0], instance.size)
-    assert ("zookeeper.set.acl" in written) == has_acls
+    assert (written["zookeeper.set.acl"].lower() == "true") == has_acls
     assert ("zookeeper.digest" in written) == has_acls
 
 

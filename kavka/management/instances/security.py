@@ -26,6 +26,7 @@ from kavka.runtime.texts import tr
 from kavka.security import password_rules
 
 CERTIFICATES: Final = "certs"
+ZOOKEEPER_ACLS: Final = "zookeeper.set.acl"
 _INTERNAL_CLIENT_FILE: Final = "own.properties"
 _PASSWORD: Final = "first-password"
 _INTERNAL_USER: Final = "instance"
@@ -96,17 +97,17 @@ def broker_settings(folder: Path, instance: Instance) -> dict[str, str]:
         # ZooKeeper shows a hash of this password in its ACLs, which is safe for a random one.
         password = own.strip('"')
         settings["zookeeper.digest"] = f"{_INTERNAL_USER}:{password}"
-        settings["zookeeper.set.acl"] = "true"
+        settings[ZOOKEEPER_ACLS] = "true"
     return settings
 
 
 def _has_zookeeper_acls(instance: Instance) -> bool:
     """Return whether only brokers may write to ZooKeeper. Otherwise local users can add a login.
 
-    Other profiles than ``managed`` must ask for ACLs, which lock out tools that use ZooKeeper and
-    the brokers that releases up to 0.7.0 add.
+    This is decided when the instance is created: a new broker's ACLs would lock out the existing
+    brokers if those had no login for ZooKeeper.
     """
-    is_requested = instance.settings.get("zookeeper.set.acl", "").strip().lower() == "true"
+    is_requested = instance.settings.get(ZOOKEEPER_ACLS, "").strip().lower() == "true"
     return instance.is_managed or is_requested
 
 

@@ -32,6 +32,7 @@ _CONFIG: Final = "zoo.cfg"
 _LOOPBACK_ONLY: Final = "clientPortAddress=127.0.0.1"
 _COMMANDS: Final = "4lw.commands.whitelist=ruok,srvr"
 _SIGNATURE: Final = frozenset({_LOOPBACK_ONLY, _COMMANDS})  # in the file of every release
+_HOME_MODE: Final = 0o700  # the server writes the users' credentials to files that all can read
 START_SECONDS: Final = 30.0
 
 
@@ -97,7 +98,7 @@ def foreign_file(home: Path) -> Path | None:
 
 def configure(home: Path, port: int, lines: Sequence[str] = ()) -> None:
     """Configure a server that keeps its files in ``home`` and listens on loopback only."""
-    make_directory(home)
+    make_directory(home, _HOME_MODE)
     text = [
         f"dataDir={home / 'data'}",
         _LOOPBACK_ONLY,
