@@ -97,6 +97,11 @@ def test_a_user_with_the_viewer_role_cannot_purge(closed_broker) -> None:
     assert cells(admin.get(f"{page}?filter=erin")) == []
 
 
+def test_the_password_dialogs_say_that_clients_stay_connected(closed_broker) -> None:
+    page = log_in(closed_broker, secured.ADMIN).get("/access/users").text
+    assert page.count('<p class="soft">Clients that are connected with the old password stay') == 2
+
+
 def test_the_topic_page_explains_a_lag_above_the_message_count(broker, browser) -> None:
     fill(broker, "shared.backlog", 5)
     commit(broker, "backlog-one", ("shared.backlog", 0, 0))

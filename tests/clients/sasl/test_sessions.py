@@ -1,10 +1,11 @@
 """Session expiry, re-authentication, and credential changes on a running broker."""
 
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from confluent_kafka import KafkaError, KafkaException
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import (
     AdminClient,
     AlterConfigOpType,
@@ -23,6 +24,7 @@ from tests.clients.sasl.conftest import PLAIN_MODULE, set_password
 from tests.clients.sasl.java_properties import FileOf, scram_file
 from tests.java import lines, run_tool
 from tests.support.broker_process import free_port, running_broker, wait_for
+from tests.support.cli import kavka
 from tests.support.wire import WireClient
 
 JAAS = "listener.name.sasl.plain.sasl.jaas.config"
@@ -103,6 +105,44 @@ def test_jaas_users_can_be_changed_without_a_restart(tmp_path: Path) -> None:
         stored = b"".join(path.read_bytes() for path in (tmp_path / "data").glob("metadata.db*"))
         assert JAAS.encode() in stored and b"s3cret" not in stored
         assert "s3cret" not in broker.log()
+
+
+@pytest.mark.parametrize("session_ms", ["0", "3600000"], ids=["default", "re-authenticating"])
+def test_a_deleted_user_gets_no_more_records(tmp_path: Path, session_ms: str) -> None:
+    given, port = settings(connections_max_reauth_ms=session_ms)
+    errors: list[int] = []
+    login = {
+        "bootstrap.servers": f"127.0.0.1:{port}",
+        "security.protocol": "SASL_PLAINTEXT",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.username": "bob",
+        "sasl.password": "first",
+        "error_cb": lambda error: errors.append(error.code()),
+        "log_level": 0,
+    }
+    with running_broker(tmp_path / "data", given) as broker:
+        producer = Producer({"bootstrap.servers": broker.bootstrap})
+
+        def write(value: bytes) -> None:
+            producer.produce("salaries", value, partition=0)
+            assert producer.flush(60) == 0
+
+        set_password(broker, "bob", "first")
+        write(b"before")
+        with closing(Consumer({**login, "group.id": "g", "enable.auto.commit": False})) as bob:
+            bob.assign([TopicPartition("salaries", 0, 0)])
+            assert wait_for("a record", lambda: bob.poll(0.2)).value() == b"before"
+            assert kavka(broker, "users delete", "bob").returncode == 0
+
+            def is_rejected() -> bool:
+                assert bob.poll(0.2) is None
+                return KafkaError._AUTHENTICATION in errors
+
+            wait_for("the closure", lambda: "password was changed or deleted" in broker.log())
+            wait_for("a rejected login", is_rejected)
+            write(b"after")
+            errors.clear()
+            wait_for("another rejected login", is_rejected)
 
 
 def test_a_password_change_closes_sessions(tmp_path: Path) -> None:

@@ -53,14 +53,14 @@ def test_a_key_store_implies_the_setting(profile, prefix):
     ],
 )
 def test_a_conflict_with_the_implied_setting_names_the_key_store(setting):
-    with pytest.raises(ConfigError, match="key store implies.*sasl.required=false"):
+    with pytest.raises(ConfigError, match=r"key store implies.*sasl.required=false"):
         load(None, {}, [*SECURED, setting])
     load(None, {}, [*SECURED, setting, "sasl.required=false"])
 
 
 @pytest.mark.parametrize("more", [[], ["brokers.per.machine=2"]])
 def test_a_cluster_must_state_the_setting(more):
-    with pytest.raises(ConfigError, match="must set sasl.required. With true.*With false"):
+    with pytest.raises(ConfigError, match=r"must set sasl.required. With true.*With false"):
         load(None, {}, [*SECURED, "zookeeper.connect=zk", *more])
 
 

@@ -158,6 +158,7 @@ class FakeConnection:
 
     def __init__(self, protocol: str = "SASL_PLAINTEXT") -> None:
         self.endpoint = Endpoint("SASL", protocol, "127.0.0.1", 9093)
+        self.listener = self.endpoint.name
         self.traffic = ListenerTraffic()
         self.peer = "127.0.0.1:50000"
         self.client_host = "/127.0.0.1"

@@ -8,6 +8,7 @@ from kavka.broker.requests.apis import offered_versions
 from kavka.broker.security.authentication import Authentication
 from kavka.broker.security.tokens import DelegationTokenCache, Principal
 from kavka.config.broker import BrokerConfig
+from kavka.config.jaas import LOGIN_MODULES
 from kavka.protocol.messages.k36_sasl_authenticate import SaslAuthenticateRequest
 from kavka.protocol.sasl import scram
 from kavka.runtime.clock import ManualClock
@@ -25,10 +26,12 @@ BOB = Principal("User", "bob")
 class Broker:
     """The authentication state of a broker, whose user bob has the password ``old``."""
 
-    def __init__(self, ends_sessions="true"):
+    def __init__(self, ends_sessions="true", settings=None):
         clock = ManualClock()
         self.loop = FakeLoop(clock)
-        config = BrokerConfig({"sasl.sessions.end.with.password": ends_sessions})
+        config = BrokerConfig(
+            {"sasl.sessions.end.with.password": ends_sessions, **(settings or {})}
+        )
         self.authentication = Authentication(config, clock, self.loop, offered_versions("latest"))
         self.tokens = DelegationTokenCache("master", 10**9, 10**9, clock, bytes)
         self.connections = []
@@ -78,12 +81,74 @@ def test_only_the_sessions_of_the_old_password_end(mechanism):
     assert broker.survivors() == [False, False, True]
 
 
-@pytest.mark.parametrize(("setting", "survives"), [("true", False), ("false", True)])
-def test_a_deletion_ends_sessions_only_with_the_setting(setting, survives):
+@pytest.mark.parametrize("setting", ["true", "false"])
+@pytest.mark.parametrize("mechanism", ["PLAIN", SHA_256])
+def test_a_deletion_ends_sessions(setting, mechanism):
     broker = Broker(setting)
-    broker.log_in("PLAIN", "old")
+    broker.log_in(mechanism, "old")
+    broker.store({})
+    assert not broker.connections[0].closed, "the deletion needs its response"
+    assert broker.survivors() == [False]
+
+
+def test_by_default_only_the_deletion_of_the_last_credential_ends_sessions():
+    broker = Broker("false")
+    broker.log_in(SHA_256, "old")
+    broker.store({SHA_256: "new", SHA_512: "new"})
+    broker.log_in(SHA_256, "new")
+    broker.store({SHA_512: "new"})
+    assert broker.survivors() == [True, True]
+    broker.store({})
+    assert broker.survivors() == [False, False]
+
+
+def test_a_recreated_user_keeps_only_the_new_sessions():
+    broker = Broker("false")
+    _, renewed = (broker.log_in(SHA_256, "old", max_session_ms=60_000) for _ in range(2))
+    broker.store({})
+    broker.store({SHA_256: "new"})
+    assert renewed.authenticate(SHA_256, client(SHA_256, "new")).error_code == 0
+    broker.log_in(SHA_256, "new")
+    assert broker.survivors() == [False, True, True]
+
+
+def test_a_deletion_ends_a_session_that_has_reauthenticated():
+    broker = Broker("false")
+    conversation = broker.log_in(SHA_256, "old", max_session_ms=60_000)
+    assert conversation.authenticate(SHA_256, client(SHA_256, "old")).error_code == 0
+    broker.store({})
+    assert broker.survivors() == [False]
+
+
+@pytest.mark.parametrize(
+    ("own_user", "own_listener", "survives"),
+    [("bob", "SASL", True), ("bob", "OTHER", False), ("broker", "SASL", False)],
+)
+def test_a_deletion_spares_only_the_logins_of_brokers(own_user, own_listener, survives):
+    login = f'{LOGIN_MODULES[SHA_256]} required username="{own_user}" password="old";'
+    settings = {
+        "zookeeper.connect": "zk",
+        "listeners": "SASL://h:1,OTHER://h:2",
+        "listener.security.protocol.map": "SASL:SASL_PLAINTEXT,OTHER:SASL_PLAINTEXT",
+        "inter.broker.listener.name": own_listener,
+        "sasl.mechanism.inter.broker.protocol": SHA_256,
+        "sasl.jaas.config": login,
+    }
+    broker = Broker("false", settings)
+    broker.log_in(SHA_256, "old")
     broker.store({})
     assert broker.survivors() == [survives]
+
+
+def test_a_deletion_spares_the_session_of_a_removed_delegation_token():
+    broker = Broker("false")
+    broker.tokens.replace("id", broker.tokens.issue("id", BOB, BOB, [], 0))
+    secret = base64.b64encode(broker.tokens.hmac_of("id")).decode()
+    login = broker.connect().authenticate(SHA_256, scram_client(SHA_256, "id", secret, token=True))
+    assert login.error_code == 0
+    broker.tokens.replace("id", None)
+    broker.store({})
+    assert broker.survivors() == [True]
 
 
 def test_a_new_user_and_a_new_mechanism_end_no_session():
@@ -106,8 +171,9 @@ def test_each_mechanism_has_its_own_sessions():
     assert broker.survivors() == [False, False, True, True]
 
 
-def test_a_jaas_user_of_the_same_name_keeps_its_session():
-    broker = Broker()
+@pytest.mark.parametrize("setting", ["true", "false"])
+def test_a_jaas_user_of_the_same_name_keeps_its_session(setting):
+    broker = Broker(setting)
     broker.log_in("PLAIN", "listed", jaas_users={"bob": "listed"})
     broker.store({})
     assert broker.survivors() == [True]
