@@ -15,7 +15,7 @@ from typing import Annotated, Final
 import msgspec
 
 from kavka.client.admin.certificates import describe
-from kavka.config.properties import decode, parse, render
+from kavka.config.properties import PropertiesError, decode, parse, render
 from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.instance import Instance, Node
@@ -112,7 +112,10 @@ def _has_zookeeper_acls(instance: Instance) -> bool:
 
 
 def _read(path: Path) -> dict[str, str]:
-    return {each.name: each.value for each in parse(decode(path.read_bytes()))}
+    try:
+        return {each.name: each.value for each in parse(decode(path.read_bytes()))}
+    except PropertiesError as error:
+        raise InstanceError(tr("Cannot read %(path)s: %(error)s", path=path, error=error)) from None
 
 
 async def make_certificates(folder: Path, instance: Instance) -> None:
