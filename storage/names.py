@@ -1,9 +1,9 @@
 """Names of partition directories and of the files in them."""
 
 import re
+import zlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 
 if TYPE_CHECKING:
@@ -23,6 +23,7 @@ DELETED_SUFFIX: Final = ".deleted"  # deleted after file.delete.delay.ms
 CLEANED_SUFFIX: Final = ".cleaned"  # a compacted segment that is being written
 SWAP_SUFFIX: Final = ".swap"  # a complete compacted segment that is being swapped in
 REPLACED_SUFFIX: Final = f".{0:032}-stray"  # of a log directory while a rebuilt copy takes its name
+SHORTENED: Final = "~"  # no topic name has it; see replaced_directory
 
 _MAX_NAME: Final = 255
 _UNIQUE: Final = r"(.+)\.[0-9a-f]{32}-(delete|future|stray)"
@@ -58,36 +59,35 @@ def split_suffix(name: str) -> tuple[str, str]:
 
 def deletion_directory(topic_partition: TopicPartition, rng: "random.Random") -> str:
     """Return ``<topic>-<partition>.<32 hex>-delete``, shortening the topic name if necessary."""
-    return _retired_directory(topic_partition, rng, "delete")
+    return _unique_directory(topic_partition, rng, "delete")
 
 
 def stray_directory(topic_partition: TopicPartition, rng: "random.Random") -> str:
     """Return ``<topic>-<partition>.<32 hex>-stray``, shortening the topic name if necessary."""
-    return _retired_directory(topic_partition, rng, "stray")
-
-
-def _retired_directory(topic_partition: TopicPartition, rng: "random.Random", kind: str) -> str:
-    suffix = f"-{topic_partition.partition}.{_unique(rng)}-{kind}"
-    return topic_partition.topic[: _MAX_NAME - len(suffix)] + suffix
+    return _unique_directory(topic_partition, rng, "stray")
 
 
 def future_directory(topic_partition: TopicPartition, rng: "random.Random") -> str:
-    """Return ``<topic>-<partition>.<32 hex>-future``, the directory name of a future log.
+    """Return ``<topic>-<partition>.<32 hex>-future``, shortening the topic name if necessary."""
+    return _unique_directory(topic_partition, rng, "future")
 
-    Raises KafkaError INVALID_TOPIC_EXCEPTION if the name is too long.
+
+def _unique_directory(topic_partition: TopicPartition, rng: "random.Random", kind: str) -> str:
+    suffix = f"-{topic_partition.partition}.{rng.getrandbits(128):032x}-{kind}"
+    return topic_partition.topic[: _MAX_NAME - len(suffix)] + suffix
+
+
+def replaced_directory(topic_partition: TopicPartition) -> str:
+    """Return the name that a log has while a rebuilt copy takes its place.
+
+    After a crash, the name must lead back to the partition. So a topic name that has to be
+    shortened ends with :data:`SHORTENED` and its checksum.
     """
-    name = f"{topic_partition}.{_unique(rng)}-future"
-    if len(name) > _MAX_NAME:
-        raise KafkaError(
-            ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"{topic_partition} cannot be moved: the name of its future directory would be too "
-            "long",
-        )
-    return name
-
-
-def _unique(rng: "random.Random") -> str:
-    return f"{rng.getrandbits(128):032x}"
+    topic = topic_partition.topic
+    suffix = f"-{topic_partition.partition}{REPLACED_SUFFIX}"
+    if len(topic + suffix) > _MAX_NAME:
+        suffix = f"{SHORTENED}{zlib.crc32(topic.encode()):08x}{suffix}"
+    return topic[: _MAX_NAME - len(suffix)] + suffix
 
 
 def parse_directory(name: str) -> DirectoryName | None:

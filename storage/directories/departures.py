@@ -17,7 +17,7 @@ from kavka.storage.directories.log_directories import LogDirectories
 from kavka.storage.directories.log_directory import CHECKPOINTS, LogDirectory
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.log import Log
-from kavka.storage.names import REPLACED_SUFFIX
+from kavka.storage.names import replaced_directory
 
 _WRITE_SECONDS: Final = 0.5
 _OFFLINE_RENAME_SECONDS: Final = 0.5  # all clients wait, but only once for a disk that hangs
@@ -46,7 +46,8 @@ def replace_log(fs: FileSystem, original: Log, retired: str, copy: Log) -> None:
 
     If the broker crashes before the copy has that name, its next start restores the original.
     """
-    aside, home = original.directory + REPLACED_SUFFIX, os.path.dirname(original.directory)
+    home = os.path.dirname(original.directory)
+    aside = os.path.join(home, replaced_directory(original.topic_partition))
     with original.health.during("replace"):
         fs.require_spare_descriptors()
         if (job := original.unsynced.running_job) is not None:

@@ -29,6 +29,11 @@ class DiscoveredLog(NamedTuple):
     topic_partition: TopicPartition
     config: TopicConfig
 
+    @property
+    def path(self) -> str:
+        """The partition's directory."""
+        return self.directory.partition_path(self.topic_partition)
+
 
 class LoadResult(NamedTuple):
     """The loaded log, or the error that prevented loading it."""

@@ -124,7 +124,6 @@ class LogDirMover:
         * LOG_DIR_NOT_FOUND if ``path`` is not in log.dirs.
         * KAFKA_STORAGE_ERROR if the source or target directory is offline, or a user's file or
           folder has the partition's name in ``path``.
-        * INVALID_TOPIC_EXCEPTION if the name of the future log's directory would be too long.
         * REPLICA_NOT_AVAILABLE if the partition does not exist yet. In this case ``path`` is
           remembered, and is used when the partition is created.
         """

@@ -220,6 +220,9 @@ def test_a_recovery_brings_back_a_topic_that_was_recreated_too_early(data):
         client.create_topics("t", partitions=2)
         client.produce("t", bytes(batch("new")[1]), partition=1)
     stray = next(data.glob("t-0.*-stray"))
+    with running_broker(data, SETTINGS) as broker:
+        assert f"may hold the only copy of its records path={stray}" in broker.log()
+        assert "can be deleted" not in broker.log()
     assert f"Left out {stray}" in recover(data).stdout
     shutil.rmtree(data / "t-0")
     stray.rename(data / "t-0")

@@ -353,8 +353,6 @@ def test_invalid_moves_are_rejected(tmp_path: Path) -> None:
             return rejected.value.code
 
         assert code(TP, "/elsewhere") is ErrorCode.LOG_DIR_NOT_FOUND
-        long = TopicPartition("t" * 249, 0)
-        assert code(long, world.paths[1]) is ErrorCode.INVALID_TOPIC_EXCEPTION
         coming = TopicPartition("coming", 0)
         for path in reversed(world.paths):
             assert code(coming, path) is ErrorCode.REPLICA_NOT_AVAILABLE
