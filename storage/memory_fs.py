@@ -212,7 +212,7 @@ class MemoryFileSystem(FileSystem):
                 _fail(errno.ENOENT, path)
             return sorted(names)
 
-    def mkdir(self, path: str, *, parents: bool = False) -> None:
+    def mkdir(self, path: str, *, parents: bool = False, private: bool = False) -> None:
         path = _plain(path)
         with self._lock:
             if path in self._directories:

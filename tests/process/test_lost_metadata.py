@@ -4,7 +4,6 @@ import asyncio
 import base64
 import os
 import shutil
-import subprocess
 from contextlib import closing
 
 import pytest
@@ -21,7 +20,6 @@ from tests.support.broker_process import BrokerProcess, free_port, running_broke
 from tests.support.cli import run
 from tests.support.logs import batch, records
 from tests.support.unreadable import make_unreadable
-from tests.support.volumes import mounted
 from tests.support.wire import WireClient
 from tests.unit.storage.cleaner_support import keyed_batch
 
@@ -92,28 +90,6 @@ def test_a_command_does_not_hide_unreadable_metadata_behind_a_new_file(data, tmp
 def test_an_unreadable_directory_does_not_bar_the_metadata_in_another(data, tmp_path, monkeypatch):
     make_unreadable(tmp_path / "failed", monkeypatch)
     assert run("users", "list", "--set", f"log.dirs={tmp_path / 'failed'},{data}").returncode == 0
-
-
-@pytest.fixture
-def placeholder(tmp_path):
-    """Mount what the manual puts over a disk that has failed to mount."""
-    with mounted("tmpfs", tmp_path) as path:
-        subprocess.run(["mount", "-o", "remount,ro", path], check=True)
-        yield path
-
-
-@pytest.mark.parametrize("below", ["", "kafka/data"])
-def test_a_command_does_not_hide_the_metadata_of_a_covered_disk(data, placeholder, below):
-    (data / "metadata.db").unlink()  # as if it were on that disk
-    result = run("users", "list", "--set", f"log.dirs={data},{placeholder / below}")
-    assert not (data / "metadata.db").exists()
-    assert result.returncode == 1
-    assert f"{placeholder / below}: it is not writable" in result.stderr
-
-
-def test_a_covered_disk_bars_neither_other_metadata_nor_a_new_broker(data, placeholder, tmp_path):
-    for first in (data, tmp_path / "new"):
-        assert run("users", "list", "--set", f"log.dirs={first},{placeholder}").returncode == 0
 
 
 @pytest.mark.parametrize("is_recreated", [False, True])

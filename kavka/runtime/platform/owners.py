@@ -9,7 +9,7 @@ afterwards. Two rules ensure that:
 
 Where anyone can write, any user could claim a name to get root's secrets. So neither rule holds in
 ``/tmp``, nor the second in a directory with mode 777, nor the first for a private file in a user's
-``/tmp/certs``.
+``/tmp/certs``. The last exception spares a broker's data, whose log directory may well be there.
 """
 
 import os
@@ -75,7 +75,34 @@ def create_directory(path: AnyPath, mode: int = 0o777) -> None:
             set_owner(descriptor, path)
 
 
-def set_owner(descriptor: int, path: AnyPath, replaces: "AnyPath | None" = None) -> None:
+def create_data_directory(path: AnyPath) -> None:
+    """Do what :func:`create_directory` does, for a broker's data that other users must not read."""
+    os.mkdir(path, _data_mode(path, 0o777))
+    if _is_in_others_directory(path):
+        with suppress(OSError), _opened_directory(path) as descriptor:  # it may be gone again
+            set_owner(descriptor, path, is_data=True)
+
+
+def create_data_file(path: AnyPath) -> None:
+    """Do what :func:`create_for_owner` does, for a broker's data that other users must not read."""
+    with suppress(OSError):  # it exists, or the library reports the error
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, _data_mode(path, 0o666))
+        set_owner(descriptor, path, is_data=True)
+        os.close(descriptor)
+
+
+def _data_mode(path: AnyPath, mode: int) -> int:
+    """Limit ``mode`` to the owner, and to a group that shares the parent directory.
+
+    The setgid bit shows such a group. Kubernetes sets it on a volume for ``fsGroup``.
+    """
+    is_shared = os.stat(_parent(path)).st_mode & stat.S_ISGID
+    return mode & (stat.S_IRWXU | stat.S_IRWXG if is_shared else stat.S_IRWXU)
+
+
+def set_owner(
+    descriptor: int, path: AnyPath, replaces: "AnyPath | None" = None, *, is_data: bool = False
+) -> None:
     """Give the file that root has just created at ``path`` to the user who needs it, if any.
 
     ``replaces`` is the file in the same directory whose place it will take.
@@ -93,10 +120,10 @@ def set_owner(descriptor: int, path: AnyPath, replaces: "AnyPath | None" = None)
         if replaces is not None and not directory.st_mode & stat.S_IWOTH:
             with suppress(OSError):  # there is no such file
                 old = os.stat(_name(replaces), dir_fd=parent)
-        is_private = not new.st_mode & stat.S_IROTH
+        is_secret = not new.st_mode & stat.S_IROTH and not is_data
         if old is not None:
             _copy_owner(old, descriptor)
-        elif directory.st_uid != 0 and not (is_private and _is_claimed(_parent(path))):
+        elif directory.st_uid != 0 and not (is_secret and _is_claimed(_parent(path))):
             os.fchown(descriptor, directory.st_uid, directory.st_gid)
 
 
