@@ -6,13 +6,16 @@ import shutil
 
 import pytest
 
+from kavka.protocol.records.control import ControlType
 from kavka.protocol.topics import TopicPartition
 from kavka.storage.checkpoints import HIGH_WATERMARKS, RECOVERY_POINTS
 from kavka.storage.fs import FileSystem
 from kavka.storage.inspect.check import check_directory
+from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.names import replaced_directory
 from tests.support.logs import append, read_values
 from tests.unit.storage.directories.test_foreign_entries import put, scan
+from tests.unit.storage.inspect_support import NOW, end_transaction
 from tests.unit.storage.manager_support import Disks, need, step
 
 DOT = TopicPartition(".orders", 0)
@@ -20,13 +23,13 @@ LONG, SIMILAR = TopicPartition("t" * 249, 0), TopicPartition("t" * 248 + "u", 0)
 TOPIC_ID = bytes(range(16))
 
 
-def write(disks, partition, *values, stop=True):
+def write(disks, partition, *values):
     def work(manager):
         log = manager.get_or_create(partition, disks.topic(), TOPIC_ID)
         for each in values:
-            append(log, each)
+            append(log, each, timestamp=NOW)
 
-    disks.run(step(work), stop=stop)
+    disks.run(step(work))
 
 
 def read(disks, partition, topic_ids=None):
@@ -106,20 +109,26 @@ def test_of_several_logs_the_last_used_is_served_and_the_others_are_kept(
     assert all(each[0].encode() in kept for each in values if each not in ([], served))
 
 
-def test_a_log_that_a_clean_shutdown_overlooked_is_recovered(tmp_path):
+def test_a_log_that_a_clean_shutdown_overlooked_keeps_its_aborts(tmp_path):
     disks = Disks(tmp_path)
-    write(disks, DOT, "whole", "torn", stop=False)
-    segment = disks.file(f"{DOT}/{0:020}.log")
-    segment.write_bytes(segment.read_bytes().rstrip(b"\0")[:-2])
-    forget(disks)
-    disks.file(".kafka_cleanshutdown").touch()
+    write(disks, DOT, "indexed")
+
+    def abort(manager):
+        log = need(manager, DOT)
+        producer = {"producer_id": 7, "producer_epoch": 1, "base_sequence": 0}
+        append(log, "aborted", timestamp=NOW, transactional=True, **producer)
+        end_transaction(log, ControlType.ABORT, 7, epoch=0)
+        shutil.copytree(log.directory, tmp_path / "killed")
+        os.truncate(tmp_path / f"killed/{0:020}.log", log.size)  # padding would reveal the kill
 
     def verify(manager):
         log = need(manager, DOT)
-        assert not log.is_damaged
-        assert read_values(log) == {0: "whole"}
-        assert log.log_end_offset == 1
+        assert aborted_transactions(log, 0, log.read(0, 1000, log.log_end_offset))
 
+    disks.run(step(abort))
+    shutil.rmtree(disks.file(str(DOT)))
+    (tmp_path / "killed").rename(disks.file(str(DOT)))
+    forget(disks)
     disks.run(step(verify))
 
 
