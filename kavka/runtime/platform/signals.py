@@ -1,6 +1,5 @@
 """Event loops and signals."""
 
-import contextlib
 import os
 import signal
 from collections.abc import Callable
@@ -78,21 +77,6 @@ def server_stop_signals() -> tuple[signal.Signals, ...]:
     """
     is_default = hasattr(signal, "SIGHUP") and signal.getsignal(SIGHUP) is signal.SIG_DFL
     return (*STOP_SIGNALS, SIGHUP) if is_default and os.getpid() != 1 else STOP_SIGNALS
-
-
-def stop_signal_for(pid: int, default: signal.Signals = signal.SIGTERM) -> signal.Signals:
-    """Return the signal with which a supervisor stops the process ``pid``.
-
-    At a reboot, a broker also gets SIGTERM from the system, and a second one forces its exit.
-    SIGHUP never does, but it kills a process without a handler, such as an older release's broker.
-    Only Linux shows a process's handlers. Other systems get ``default``.
-    """
-    with contextlib.suppress(OSError), open(f"/proc/{pid}/status", "rb") as status:
-        for line in status:
-            if line.startswith(b"SigCgt:"):
-                handled = int(line.split()[1], 16)  # a bit for each signal, from signal 1
-                return SIGHUP if handled & (1 << (SIGHUP - 1)) else signal.SIGTERM
-    return default
 
 
 def ignore_terminal_signals() -> None:
