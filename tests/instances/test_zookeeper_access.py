@@ -68,9 +68,7 @@ def test_only_the_owner_reaches_the_users_in_zookeeper(home, tmp_path, brokers):
     digest = values(volume / "broker-1.properties")["zookeeper.digest"].partition(":")[2]
     secrets = (b"stored_key", digest.encode(), PASSWORD.encode())
     for path in readable_by_all(volume):
-        is_in_log_directory = path.relative_to(volume).parts[0] in ("broker-1", "broker-2")
-        has_secret = any(each in path.read_bytes() for each in secrets)
-        assert is_in_log_directory or not has_secret, path
+        assert not any(each in path.read_bytes() for each in secrets), path
 
     password = tmp_path / "password"
     password.write_text(PASSWORD)
