@@ -36,7 +36,7 @@ def claims():
         f"caps the total at {small:,}, {medium:,} or {large:,}",
         f"At {default('capacity.threshold.percent')} % disk usage",
         f"Clients use {default('port')}, in plaintext on {default('host.name')}",
-        f"adds {PORTS[INTERNAL_SASL_SSL]} (SASL_SSL)",
+        f"has {PORTS[INTERNAL_SASL_SSL]} (SASL_SSL) instead",
         f"adds {PORTS[PUBLIC_PLAIN]} (plaintext) or {PORTS[PUBLIC_SASL_SSL]} (SASL_SSL)",
     ]
 

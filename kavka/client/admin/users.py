@@ -91,9 +91,10 @@ async def set_password(
 async def ensure_passwords(
     cluster: ClusterClient, name: str, passwords: Mapping[str, tuple[int, str]]
 ) -> list[str]:
-    """Set the iterations and password of each given mechanism, and return the user's other ones.
+    """Set the iterations and password of each given mechanism.
 
-    A Kavka broker keeps a credential that already matches. Raises KafkaError.
+    Returns the mechanisms that the user had before. A Kavka broker keeps a credential that already
+    matches. Raises KafkaError.
     """
     request = DescribeUserScramCredentialsRequest(users=[UserName(name=name)], with_salts=True)
 
@@ -107,7 +108,7 @@ async def ensure_passwords(
     for sasl_name, (iterations, password) in passwords.items():  # Kafka takes one per request
         check_password(name, password, any_password=True)
         mechanism = MECHANISMS[sasl_name]
-        salt = salts.pop(mechanism.code, b"")
+        salt = salts.get(mechanism.code, b"")
         change = await _credential(name, mechanism, password, iterations, len(salt))
         if salt:
             change.with_stored_salt = await asyncio.to_thread(

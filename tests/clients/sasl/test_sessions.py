@@ -145,6 +145,15 @@ def test_a_deleted_user_gets_no_more_records(tmp_path: Path, session_ms: str) ->
             wait_for("another rejected login", is_rejected)
 
 
+def test_a_password_change_says_that_it_leaves_sessions_open(tmp_path: Path) -> None:
+    given, port = settings()
+    with running_broker(tmp_path / "data", given) as broker, WireClient(port) as client:
+        assert kavka(broker, "users set", "bob", stdin="Gooseberry-7").stderr == ""
+        authenticate(client, "bob", "Gooseberry-7")
+        assert "stay open" in kavka(broker, "users set", "bob", stdin="Gooseberry-8").stderr
+        assert client.call(MetadataRequest(topics=[]), MetadataResponse, 1).brokers
+
+
 def test_a_password_change_closes_sessions(tmp_path: Path) -> None:
     given, port = settings(sasl_sessions_end_with_password="true")
     with running_broker(tmp_path / "data", given) as broker:

@@ -71,6 +71,13 @@ def test_setting_the_same_password_again_keeps_the_credentials(
     assert not first & (salts(PASSWORD + "!") | salts(PASSWORD))
 
 
+def test_only_a_changed_password_gets_a_note_about_connections(store, monkeypatch, capsys):
+    for password, is_change in ((PASSWORD, False), (PASSWORD, False), (PASSWORD + "!", True)):
+        given(monkeypatch, password)
+        assert execute(["users", "set", "bob", *store]) == 0
+        assert ("stay open" in capsys.readouterr().err) == is_change
+
+
 def test_a_user_is_created_listed_and_removed(
     tmp_path: Path,
     store: list[str],
