@@ -313,6 +313,13 @@ prefix for each partition that the connection writes to.
 PRODUCE_PREFIX_BYTES_MAX: Final = MIB
 """Maximum total size of those prefixes, each of which repeats the client ID."""
 
+BACKDATED_PRODUCERS_MAX: Final = 10_000
+"""Maximum producers that a partition keeps although their records' timestamps have expired.
+
+Above this limit, those that wrote first expire by their timestamps, as in Kafka. It matters most on
+a new replica, which writes the batches of every producer in the log's history.
+"""
+
 ASSUMED_REFUSALS_MAX: Final = 1_000
 """Maximum producers of a partition that a new leader asks to resend their oldest batch.
 

@@ -122,6 +122,11 @@ class SnapshotFiles:
         """Return the path of the snapshot for ``offset``, whether or not it exists."""
         return f"{self.directory}/{segment_file(offset, SNAPSHOT_SUFFIX)}"
 
+    def time_ms(self, offset: int) -> int:
+        """Return when a snapshot was written, or 0 if it does not exist. Raises OSError."""
+        stat = self._fs.stat(self.path(offset))
+        return 0 if stat is None else stat.mtime_ms
+
     def write(self, offset: int, *parts: bytes) -> None:
         """Write an encoded snapshot. Raises OSError.
 

@@ -48,7 +48,6 @@ def written(*, copied=4, **settings):
     cluster = Cluster(
         log_retention_ms="-1",
         log_retention_check_interval_ms="500",
-        producer_id_expiration_check_interval_ms="86400000",  # the records' timestamps are old
         **settings,
     )
     for count, producer in enumerate([(7, 0), (8, 0), (7, 1), (9, 0)], start=1):

@@ -18,6 +18,7 @@ from kavka.storage.log.index import OffsetIndex, TimeIndex
 from kavka.storage.log.savepoint import SAVEPOINT_FILES
 from kavka.storage.log.truncation import prepare_truncation, truncate, truncate_fully
 from kavka.storage.producers.entry import ProducerEntry
+from kavka.storage.producers.table import ProducerTable
 from tests.support.logs import FaultyFileSystem, PartitionDir, append, check_indexes, read_values
 from tests.support.power_loss_fs import Killed, PowerLossFileSystem
 from tests.unit.storage.cleaner_support import end_transaction
@@ -338,8 +339,9 @@ def test_producer_expiry_pauses_within_one_log(tmp_path, monkeypatch):
     async def expire(manager):
         producers = manager.get_or_create(A0, disks.topic()).producers
         producers.restore([ProducerEntry(n, 0, last_timestamp=0) for n in range(2_000)], 0)
+        remove = ProducerTable.remove
         monkeypatch.setattr(
-            type(producers), "_is_expired", lambda *_: disks.clock.advance(1e-5) or True
+            ProducerTable, "remove", lambda *args: disks.clock.advance(1e-5) or remove(*args)
         )
         task, seen = asyncio.create_task(manager.maintenance.expire_producers()), set()
         while not task.done():
