@@ -222,7 +222,7 @@ def _down_convert_batch(buf: Buffer, pos: int, magic: int, fetch_offset: int, li
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             "batches compressed by zstd cannot be converted to message formats 0 and 1",
         )
-    records = v2.iter_records(buf, pos, header, limit)
+    records = v2.iter_records(buf, pos, header, limit, with_headers=False)
     return build_message_set(
         records if codec else _from_offset(records, fetch_offset),
         magic,

@@ -167,14 +167,16 @@ def as_record(message: Message) -> Record:
     return Record(message.offset, message.timestamp, message.key, message.value)
 
 
-def read_records(buf: Buffer, pos: int, size: int, magic: int, limit: int) -> Iterator[Record]:
+def read_records(
+    buf: Buffer, pos: int, size: int, magic: int, limit: int, *, with_headers: bool = True
+) -> Iterator[Record]:
     """Decode the records of the record batch or legacy message at ``pos``.
 
     ``pos``, ``size`` and ``magic`` come from ``iter_batches``. Raises KafkaError like
     ``batch.iter_records`` and :func:`expand`.
     """
     if magic >= 2:
-        yield from iter_records(buf, pos, read_header(buf, pos), limit)
+        yield from iter_records(buf, pos, read_header(buf, pos), limit, with_headers=with_headers)
         return
     for message in expand(read_message(buf, pos, size), limit):
         yield as_record(message)

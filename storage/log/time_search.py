@@ -4,20 +4,26 @@ A time index holds only timestamps that were the largest so far, so a search may
 batch header of a segment. Each search is therefore a generator of short steps. It decodes only the
 batches that can hold its result, and leaves large or compressed ones to a thread. A search raises
 KafkaError if the log is offline or a batch is corrupt.
+
+A batch that is too large to decode counts as one record, with the batch's first offset and its max
+timestamp. A consumer that starts there may get older records too, but misses none.
 """
 
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future
 from typing import Final, NamedTuple
 
+from kavka.config.limits import CONVERTED_RECORDS_MAX, DECOMPRESSED_BATCH_BYTES_MAX
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.batch import MAGIC_OFFSET, iter_records, read_header
+from kavka.protocol.records.compression import TooLargeToParse
 from kavka.protocol.records.record import Record
+from kavka.runtime.tracebacks import without_frames
 from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.walk import walk
 
-_MAX_DECOMPRESSED: Final = 1 << 30  # bytes of one batch
 _INLINE_BYTES: Final = 16_384  # largest uncompressed batch that is decoded on the event loop
 
 
@@ -175,6 +181,8 @@ def _pick_record(
 
     Records below the log start offset are not offered to ``pick``.
     """
+    if batch.header is not None and batch.header.records_count > CONVERTED_RECORDS_MAX:
+        return (yield from _whole_batch(log, batch))
     log_start = log.log_start_offset
     picked: Future[Record | None] = Future()
 
@@ -182,6 +190,8 @@ def _pick_record(
         try:
             records = _decode(batch, stored.view())
             picked.set_result(pick(record for record in records if record.offset >= log_start))
+        except KafkaError as error:
+            picked.set_exception(without_frames(error))  # they keep the decompressed records
         except Exception as error:
             picked.set_exception(error)
 
@@ -189,6 +199,8 @@ def _pick_record(
         yield job
     else:
         job()
+    if isinstance(picked.exception(timeout=0), TooLargeToParse):
+        return (yield from _whole_batch(log, batch))
     with log.health.during("read"):
         record = picked.result(timeout=0)
     if record is None:
@@ -196,11 +208,26 @@ def _pick_record(
     return TimestampedOffset(record.timestamp, record.offset, batch.leader_epoch)
 
 
+def _whole_batch(log: Log, batch: BatchPosition) -> Search[TimestampedOffset]:
+    """Return the result for a batch that is too large to decode."""
+    first = batch.base_offset
+    if batch.header is None:  # formats 0 and 1 state only their last offset
+        log.health.require_online()
+        first = log.segments.floor(batch.last_offset).base_offset
+        for _, earlier in walk(log, first, batch.last_offset):
+            if earlier:
+                first = earlier[-1].last_offset + 1
+            yield None
+    offset = max(first, log.log_start_offset)
+    return TimestampedOffset(batch.max_timestamp, offset, batch.leader_epoch)
+
+
 def _decode(batch: BatchPosition, data: memoryview) -> Iterable[Record]:
     if len(data) <= MAGIC_OFFSET:  # the log was truncated meanwhile
         return ()
+    limit = DECOMPRESSED_BATCH_BYTES_MAX
     if batch.header is None:
         from kavka.protocol.records.legacy import read_records
 
-        return read_records(data, 0, batch.size, data[MAGIC_OFFSET], _MAX_DECOMPRESSED)
-    return iter_records(data, 0, read_header(data), _MAX_DECOMPRESSED)
+        return read_records(data, 0, batch.size, data[MAGIC_OFFSET], limit)
+    return iter_records(data, 0, read_header(data), limit, with_headers=False)

@@ -105,7 +105,8 @@ def _copies(letters: Sequence[Letter], data: memoryview) -> Iterator[Letter]:
         found, reason = {}, DELETED
         try:
             if marker is None:
-                records = read_records(data, position, size, magic, DECOMPRESSED_BATCH_BYTES_MAX)
+                limit = DECOMPRESSED_BATCH_BYTES_MAX
+                records = read_records(data, position, size, magic, limit, with_headers=False)
                 found = {each.offset: each for each in records if each.offset in wanted}
         except KafkaError:  # the producer wrote it this way, so waiting would not help
             reason = UNREADABLE
