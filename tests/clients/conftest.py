@@ -2,12 +2,15 @@
 
 import itertools
 import re
+import subprocess
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import pytest
 
 from tests.support.broker_process import BrokerProcess, running_broker
 
+_KAFKAJS = "kafkajs@2.2.4"
 _NUMBERS = itertools.count(1)
 
 
@@ -27,6 +30,23 @@ def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     settings = {"log.retention.ms": "-1"}
     with running_broker(tmp_path_factory.mktemp("broker") / "data", settings) as process:
         yield process
+
+
+@pytest.fixture(scope="session")
+def kafkajs(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Install KafkaJS and return its directory."""
+    directory = tmp_path_factory.mktemp("node")
+    command = [
+        "npm",
+        "install",
+        "--silent",
+        "--no-audit",
+        "--no-fund",
+        "--prefer-offline",
+        _KAFKAJS,
+    ]
+    subprocess.run(command, cwd=directory, check=True, timeout=300)
+    return directory / "node_modules" / "kafkajs"
 
 
 @pytest.fixture

@@ -4,24 +4,12 @@ import json
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.support.broker_process import BrokerProcess
 from tests.support.prerequisites import needs_programs
 
 SCRIPT = Path(__file__).with_name("kafkajs.js")
-RELEASE = "kafkajs@2.2.4"
 
 pytestmark = needs_programs("node", "npm")
-
-
-@pytest.fixture(scope="module")
-def kafkajs(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Install KafkaJS and return its directory."""
-    directory = tmp_path_factory.mktemp("node")
-    command = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefer-offline", RELEASE]
-    subprocess.run(command, cwd=directory, check=True, timeout=300)
-    return directory / "node_modules" / "kafkajs"
 
 
 def test_kafkajs_creates_a_topic_produces_and_consumes(
