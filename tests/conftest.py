@@ -35,6 +35,7 @@ pytest.register_assert_rewrite(
     "tests.simulator.steps",
     "tests.support",
     "tests.unit",
+    "tests.upgrade",
 )
 
 

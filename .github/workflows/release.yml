@@ -89,7 +89,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # for the tests of the previous release
+          fetch-depth: 0 # the upgrade tests unpack the previous release
       - uses: actions/setup-python@v6
         with:
           python-version: "3.15"

@@ -10,6 +10,7 @@ from tests.containers import clients
 from tests.containers.podman import CHECKOUT, IMAGE, build, podman, run, start
 from tests.drills.network import CLIENTS
 from tests.support.broker_process import wait_for
+from tests.support.releases import PREVIOUS_RELEASE
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("engine")]
 
@@ -17,13 +18,12 @@ CLIENT = {"bootstrap.servers": "localhost:9092"}
 SERVER = "--bootstrap-server localhost:9092"
 AUTHORIZER = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
 BASE_FILE = "/opt/kafka/config/server.properties"
-LAST_RELEASE_THAT_IGNORED_THE_FILES = "6051b8bc"
 
 
 @pytest.fixture(scope="module")
 def earlier_image(running_engine, tmp_path_factory):
     context = tmp_path_factory.mktemp("release")
-    unpack = f"git archive {LAST_RELEASE_THAT_IGNORED_THE_FILES} | tar -x -C {context}"
+    unpack = f"git archive {PREVIOUS_RELEASE} | tar -x -C {context}"
     run("bash", "-o", "pipefail", "-c", unpack, cwd=CHECKOUT)
     shutil.copy(CHECKOUT / "image-requirements.txt", context)  # the engine has only these wheels
     build("localhost/kavka:earlier", context)
@@ -85,7 +85,9 @@ def retention():
         ("data:/kafka", "appended"),
     ],
 )
-def test_an_upgrade_keeps_the_records(earlier_image, wurstmeister, file, volume, place):
+def test_an_upgrade_that_adds_a_file_keeps_the_records(
+    earlier_image, wurstmeister, file, volume, place
+):
     lines = (
         "log.retention.hours=-1",
         "log.dirs=/elsewhere",
@@ -104,17 +106,17 @@ def test_an_upgrade_keeps_the_records(earlier_image, wurstmeister, file, volume,
         "appended": f"{file}:/lines",
     }[place]
     options = [f"--volume={each}" for each in (volume.format(host=host), "other:/elsewhere")]
-    options += [f"--volume={source}:ro", *(wurstmeister if volume == "data:/kafka" else ())]
+    options += wurstmeister if volume == "data:/kafka" else ()
     append = "cat /lines >>/etc/kafka/kafka.properties; exec /etc/confluent/docker/launch"
     command = ["bash", "-ec", append] if place == "appended" else []
 
-    start(*options, command=command, image=earlier_image)
+    start(*options, image=earlier_image)
     clients.create_topic(CLIENT)
     clients.produce(CLIENT, b"first", b"second")
     assert clients.consume_one(CLIENT) == b"first"
     assert retention() != "-1"
 
-    replace(*options, command=command)
+    replace(*options, f"--volume={source}:ro", command=command)
     assert clients.consume_one(CLIENT) == b"second"
     assert retention() == "-1"
     log = podman("logs", "kavka")

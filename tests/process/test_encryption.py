@@ -22,7 +22,7 @@ from tests import encryption
 from tests.process.steps import serve
 from tests.support.broker_process import BrokerProcess, running_broker
 from tests.support.wire import WireClient
-from tests.upgrade import sample
+from tests.upgrade import sample, standalone
 
 LARGE = 1_000_000
 ENCRYPTED = ("encryption.enable", "true")
@@ -122,7 +122,7 @@ def test_old_and_new_fetch_versions_read_encrypted_data_after_a_restart(data: Pa
 
 
 def test_data_of_a_released_version_is_continued_with_encrypted_segments(tmp_path: Path) -> None:
-    settings = {**settings_of(tmp_path), **sample.unpack(1, tmp_path)}
+    settings = {**settings_of(tmp_path), **standalone.unpack(1, tmp_path)}
     with running_broker(tmp_path / "data", settings) as broker, WireClient(broker.port) as client:
 
         def fetch(offset: int) -> bytes:

@@ -36,7 +36,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--length", type=int, help=f"number of steps that a seed chooses (default {Plan.length})")
     add("--keep-going", action="store_true", help="go on after a step with violations")
     add("--commit", help="rehearse this commit instead of the checkout")
-    add("--previous", help="the commit to upgrade from and roll back to")
+    add("--previous", help="the commit to upgrade from")
     return parser
 
 

@@ -82,7 +82,7 @@ def wipe(disk: Path) -> None:
 class Cluster(Site):
     """Three machines with ZooKeeper, or a standalone broker until it is expanded."""
 
-    def __init__(self, *arguments, previous: str) -> None:
+    def __init__(self, *arguments) -> None:
         super().__init__(*arguments)
         self.machines: list[Machine] = []
         self.settings: dict[str, str] = {}  # the operator's additions to every file
@@ -91,7 +91,6 @@ class Cluster(Site):
         self.broker_user = "broker"
         self.super_users = ["admin", "broker"]
         self.passwords["broker"] = self.new_password()
-        self._previous = previous
         self._volume_bytes = 256 << 20
         self._hosts = iter(HOSTS)
         self._ids = itertools.count(1)
@@ -100,17 +99,13 @@ class Cluster(Site):
         self._ports = {name: free_port(STEP, 2 * STEP) for name in listeners}
         self._ports |= {"console": free_port(), "registry": free_port()}
 
-    def previous_release(self) -> Kavka:
-        return Kavka.of_commit(self._previous, self.directory)
-
     def create(self) -> None:
-        program = self.previous_release() if "previous-release" in self.features else self.program
         if "standalone" in self.features:
-            self.add_machine(program, 1)
+            self.add_machine(self.installed, 1)
         else:
             self.use_zookeeper()
             for _ in range(3):
-                self.add_machine(program, 2 if "several-brokers" in self.features else 1)
+                self.add_machine(self.installed, 2 if "several-brokers" in self.features else 1)
         if self.is_secure:
             self.generate_certificates(self.certs)
             shutil.copy(self.certs / "ca.crt", self.trusted)
@@ -286,6 +281,11 @@ class Cluster(Site):
             self.stop(machine)
             yield machine
             self.start(machine)
+
+    def upgrade(self) -> None:
+        self.installed = self.program
+        for machine in self.rolling():
+            machine.program = self.program
 
     def restart(self) -> None:
         for _ in self.rolling():

@@ -65,7 +65,6 @@ class SeveralBrokers(Feature, name="several-brokers"):
 
 class PreviousRelease(Feature, name="previous-release"):
     is_shape = True
-    excludes = ("instance",)
     chance = 0.3
 
 

@@ -2,12 +2,15 @@
 
 import shlex
 import shutil
+import signal
+import subprocess
 from pathlib import Path
 
+from kavka.management.instances.process import find
 from tests.rehearsal.probe import Address
 from tests.rehearsal.programs import finish, output_of
 from tests.rehearsal.site import PUBLIC, SETTINGS, Broker, Site, properties
-from tests.support.broker_process import free_port
+from tests.support.broker_process import free_port, wait_for
 
 BROKERS_MAX = 4
 _HOST = "127.0.0.1"
@@ -29,8 +32,27 @@ class Instance(Site):
         self.certs = self._files / "certs"
 
     def instance(self, verb: str, options: str) -> None:
+        output_of(finish(self._launch(verb, options)))
+
+    def _launch(self, verb: str, options: str = "") -> subprocess.Popen[str]:
         line = f"instance {verb} {_NAME} --home {self._home} {options}"
-        output_of(finish(self.program.launch(shlex.split(line))))
+        return self.installed.launch(shlex.split(line))
+
+    def upgrade(self) -> None:
+        """Replace the supervisor, as ``docs/upgrade.md#instances`` says."""
+        self.installed = self.program
+        self.instance("freeze", "")
+        supervisor = self._launch("run")
+        pid_file = self._files / "supervisor.pid"
+
+        def has_taken_over() -> bool:
+            process = find(pid_file)
+            return process is not None and process.pid == supervisor.pid
+
+        wait_for("the new supervisor", has_taken_over)
+        supervisor.send_signal(signal.SIGINT)
+        output_of(finish(supervisor))
+        self.instance("unfreeze", "")
 
     def create(self) -> None:
         settings = self.file_settings()

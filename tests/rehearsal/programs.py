@@ -1,4 +1,4 @@
-"""The programs that a machine can run: this checkout, an earlier release, or Apache Kafka."""
+"""The programs that a machine can run: this checkout, another commit, or Apache Kafka."""
 
 import os
 import signal
@@ -11,7 +11,6 @@ from tests.support import cli, releases
 from tests.support.fork_server import Forked, fork_broker, run_command
 from tests.support.kafka_process import server_command
 
-PREVIOUS_RELEASE = releases.COMMITS["0.9.0"]
 COMMAND_TIMEOUT = 400  # seconds
 
 

@@ -15,9 +15,10 @@ from tests.rehearsal.clients import Load
 from tests.rehearsal.cluster import Cluster
 from tests.rehearsal.features import FEATURES
 from tests.rehearsal.instance import Instance
-from tests.rehearsal.programs import PREVIOUS_RELEASE, Checkout, Kavka
+from tests.rehearsal.programs import Checkout, Kavka
 from tests.rehearsal.site import Site, Violation
 from tests.rehearsal.steps import STEPS
+from tests.support.releases import PREVIOUS_RELEASE
 
 _INTERRUPTED_SHARE = 0.25
 _EXAMPLES = 4  # violations that are printed for each step and kind
@@ -100,8 +101,10 @@ def rehearse(plan: Plan, directory: Path) -> Result:
     print(f"Seed {plan.seed}: --features only,{listed}", flush=True)
     features = {name: FEATURES[name](home) for name, home in homes.items()}
     program = Kavka.of_commit(plan.commit, directory) if plan.commit else Checkout()
-    build = Instance if "instance" in homes else functools.partial(Cluster, previous=plan.previous)
+    build = Instance if "instance" in homes else Cluster
     site = build(directory, program, features, plan.seed)
+    if "previous-release" in homes:
+        site.installed = Kavka.of_commit(plan.previous, directory)
     with site.cleanup:
         load = _set_up(site)
         try:

@@ -101,6 +101,7 @@ class Site(ABC):
     ) -> None:
         self.directory = directory
         self.program = program
+        self.installed = program  # what the brokers run, which differs until the upgrade
         self.features = features
         self.random = random.Random(seed)
         self.cleanup = contextlib.ExitStack()

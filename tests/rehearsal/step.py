@@ -39,7 +39,7 @@ def by_hand(site: Site) -> bool:
 
 
 def is_outdated(site: Site) -> bool:
-    return by_hand(site) and site.machines[0].program is not site.program
+    return site.installed is not site.program
 
 
 def standalone(site: Site) -> bool:

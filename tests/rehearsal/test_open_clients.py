@@ -31,7 +31,7 @@ PLANS = {
     "standalone": plan(
         "standalone encryption",
         "restart restart! crash recover-lost-metadata restore-files add-disk retire-disk "
-        "rotate-key retire-key restore-topics restore-cluster roll-back upgrade expand",
+        "rotate-key retire-key restore-topics restore-cluster expand",
     ),
     "maintenance": plan(
         "",
@@ -44,6 +44,7 @@ PLANS = {
         "recover-outdated-zookeeper rejoin restore-files restore-topics restore-cluster",
     ),
     "upgrade": plan("previous-release", "upgrade"),
+    "upgrade-standalone": plan("previous-release standalone encryption", "upgrade"),
     "credentials": plan("security", "rotate-broker-password rotate-ca rotate-user-password"),
     "instance": plan("instance standalone", "expand-instance extend-instance restart-instance"),
 }

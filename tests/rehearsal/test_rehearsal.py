@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.cluster, needs_zookeeper]
 
 EVERY_STEP = {
     "cluster": Plan(1, ["all", "previous-release"], length=2 * len(STEPS)),
-    "instance": Plan(2, ["all", "instance", "standalone"], length=len(STEPS)),
+    "instance": Plan(2, ["all", "instance", "standalone", "previous-release"], length=len(STEPS)),
     "standalone": Plan(3, ["all", "standalone"], length=2 * len(STEPS), last="expand"),
     "machines": Plan(
         5,
@@ -32,6 +32,8 @@ EVERY_STEP = {
     "old-addresses": Plan(
         8, ["only", "previous-release", "security", "public-access"], ["upgrade", "replace-machine"]
     ),
+    "upgrade": Plan(9, ["all", "previous-release"], ["upgrade"]),
+    "upgrade-instance": Plan(10, ["all", "instance", "previous-release"], ["upgrade"]),
     "interrupted": Plan(
         6, ["all"], ["retire-key!", "recover-lost-zookeeper!", "recover-outdated-zookeeper!"]
     ),
@@ -49,7 +51,7 @@ FOR_OTHER_SITES = {
     "retire-disk",  # a seed may retire the machine with the added disk first
     "hand-to-kafka-and-take-over",
 }
-BY_HAND_ONLY = {"upgrade", *(name for name, each in STEPS.items() if by_hand in each.conditions)}
+BY_HAND_ONLY = {name for name, each in STEPS.items() if by_hand in each.conditions}
 
 
 def test_steps_and_exceptions_name_existing_sections_of_the_manual() -> None:

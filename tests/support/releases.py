@@ -5,9 +5,11 @@ import subprocess
 import sys
 from pathlib import Path
 
-COMMITS = {"0.6.0": "641f75d3", "0.7.0": "021d9703", "0.8.0": "7ed049ef", "0.9.0": "8147caca"}
+PREVIOUS_RELEASE = "b774a1af"
+"""The commit of 1.0.0, from which a rolling upgrade must work."""
 
-# The folders beside kavka/, up to 0.12.0. Later, management/ is inside it.
+_CHECKOUT = Path(__file__).parents[2]
+# The folders beside kavka/ that are installed inside it. Not every commit has all of them.
 _PACKAGES = ("broker", "config", "management", "protocol", "replication", "storage")
 
 
@@ -15,11 +17,15 @@ def unpack(commit: str, parent: Path) -> Path:
     """Return a directory for PYTHONPATH with a commit's package, laid out as when installed."""
     directory = parent / f"kavka-{commit}"
     directory.mkdir(exist_ok=True)
-    for prefix, paths in (("", ("kavka",)), ("kavka/", _PACKAGES)):
-        command = ["git", "archive", f"--prefix={prefix}", commit, *paths]
-        archive = subprocess.check_output(command, cwd=Path(__file__).parents[2])
+    packages = _git("ls-tree", "--name-only", commit, *_PACKAGES).decode().split()
+    for prefix, paths in (("", ["kavka"]), ("kavka/", packages)):
+        archive = _git("archive", f"--prefix={prefix}", commit, *paths)
         subprocess.run(["tar", "-x"], input=archive, cwd=directory, check=True)
     return directory
+
+
+def _git(*arguments: str) -> bytes:
+    return subprocess.check_output(["git", *arguments], cwd=_CHECKOUT)
 
 
 def launch_release(member, source):

@@ -1,9 +1,6 @@
 """Machines with a restricted listener, for tests of the rules that a cluster must keep."""
 
-import os
 import ssl
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -26,11 +23,10 @@ _PROTOCOLS = "PLAINTEXT:PLAINTEXT,PARTNERS:SASL_PLAINTEXT,SSL:SSL,OLD:PLAINTEXT,
 
 
 class Machine(BrokerProcess):
-    """A ``kavka serve``. If ``release`` is set, it runs the package in that directory."""
+    """A ``kavka serve``."""
 
     def __init__(self, directory: Path, broker_id: int, settings: dict[str, str]) -> None:
         self.id = broker_id
-        self.release: Path | None = None
         names = ("PLAINTEXT", "PARTNERS", "SSL", "OLD", "INNER", "PUBLIC_PLAIN")
         self.ports = {name: free_port(STEP) for name in names}
         own = {
@@ -53,18 +49,7 @@ class Machine(BrokerProcess):
 
     def launch(self) -> None:
         self.fork_console = COUNT not in self.settings
-        if self.release is None:
-            super().launch()
-            return
-        with self.log_path.open("a") as log:
-            self.process = subprocess.Popen(
-                [sys.executable, "-m", "kavka", "serve", *self.arguments()],
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-                cwd=self.release,
-                env={**os.environ, "PYTHONPATH": str(self.release)},
-            )
+        super().launch()
 
     def restart(self, settings: dict[str, str] | None = None) -> None:
         assert self.stop() == 0

@@ -1,1 +1,1 @@
-"""Upgrade tests: data directories written by released versions, opened by this one."""
+"""Upgrade tests: what releases have stored, and rolling upgrades. See ``README.md``."""

@@ -2,8 +2,9 @@
 
     python -m tests.upgrade.interfaces
 
-adds the lines of the installed version to ``interfaces.txt``. Run it for each release, and never
-remove a line. The layouts of the private APIs are recorded too.
+adds the lines of the installed version to ``interfaces.txt``. Run it for each release. Remove a
+line only together with a changelog entry that names the break and its upgrade step. The layouts of
+the private APIs are recorded too, because a rolling upgrade needs them.
 """
 
 import inspect

@@ -1,17 +1,9 @@
-"""Sample data for the upgrade tests, and the command that records it with a released broker.
+"""What every sample holds, and the clients that store it. ``checks.py`` reads it back.
 
-    python -m tests.upgrade.sample FORMAT path/to/released/bin/kavka
-
-writes ``format-FORMAT.tar.gz`` into this directory. Record an archive once per storage format, and
-never again with a later version.
+``address`` is always the settings of a client that may do everything.
 """
 
 import json
-import subprocess
-import sys
-import tarfile
-import tempfile
-from pathlib import Path
 
 from confluent_kafka import (
     AcknowledgeType,
@@ -23,10 +15,26 @@ from confluent_kafka import (
 )
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 
-from tests.support.broker_process import free_port, wait_for
+from tests.support.broker_process import wait_for
 
-HERE = Path(__file__).parent
-FORMATS = range(1, 14)
+FORMAT = 13
+"""The newest storage format. The samples of earlier ones lack what later ones have added."""
+SETTINGS = {
+    "capacity.threshold.percent": "100",
+    "offsets.topic.num.partitions": "2",
+    "transaction.state.log.num.partitions": "2",
+    # The archives age: nothing in them may expire.
+    "offsets.retention.minutes": str(2**31 - 1),
+}
+SHARE_SETTINGS = {"share.coordinator.state.topic.num.partitions": "2"}
+# A busy machine would let shorter sessions expire.
+SESSIONS = {"zookeeper.session.timeout.ms": "60000", "zookeeper.connection.timeout.ms": "60000"}
+FAST_CLEANER = {"log.cleaner.backoff.ms": "200"}
+AUTHORIZER = {
+    "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
+    "super.users": "User:ANONYMOUS",
+}
+
 FIRST_TIMESTAMP = 1_750_000_000_000
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 EVENTS = [(f"key-{n % 7}".encode(), f"event-{n}".encode()) for n in range(200)]
@@ -88,55 +96,15 @@ STOCK_OFFSETS = [2, 4, 5]  # of the records that compaction has left
 DELETED_TOPIC = "drafts"
 
 
-def formats_since(first: int) -> range:
-    return range(first, FORMATS.stop)
-
-
-def archive(storage_format: int) -> Path:
-    return HERE / f"format-{storage_format}.tar.gz"
-
-
-def settings(storage_format: int, directory: Path) -> dict[str, str]:
-    """Return the broker settings for a sample that is unpacked in ``directory``."""
-    common = {
-        "log.dirs": str(directory / "data"),
-        "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
-        "super.users": "User:ANONYMOUS",
-        "capacity.threshold.percent": "100",
-        "offsets.topic.num.partitions": "2",
-        "transaction.state.log.num.partitions": "2",
-        # The archives age: nothing in them may expire.
-        "offsets.retention.minutes": str(2**31 - 1),
-    }
-    if storage_format == 1:
-        return common
-    keys = str(directory / "sample.keys")
-    encrypted = {**common, "log.encryption.enable": "true", "log.encryption.key.location": keys}
-    if storage_format == 2:
-        return encrypted
-    return {
-        **encrypted,
-        "share.coordinator.state.topic.num.partitions": "2",
-        "schema.registry.listener": f"127.0.0.1:{free_port()}",
-    }
-
-
-def unpack(storage_format: int, directory: Path) -> dict[str, str]:
-    """Unpack a sample into ``directory``, and return the settings of a broker for it."""
-    with tarfile.open(archive(storage_format)) as tar:
-        tar.extractall(directory)
-    return settings(storage_format, directory)
-
-
 def registry(values: dict[str, str]) -> SchemaRegistryClient:
     """Return a client for the schema registry of a broker with these settings."""
     return SchemaRegistryClient({"url": f"http://{values['schema.registry.listener']}"})
 
 
-def worker(bootstrap: str) -> ShareConsumer:
+def worker(address: dict[str, str]) -> ShareConsumer:
     """Return a member of the sample's share group."""
     config = {"group.id": "workers", "share.acknowledgement.mode": "explicit"}
-    consumer = ShareConsumer({"bootstrap.servers": bootstrap, **config})
+    consumer = ShareConsumer({**address, **config})
     consumer.subscribe(["jobs"])
     return consumer
 
@@ -155,30 +123,41 @@ def read(config, topic):
     return records
 
 
-def fill(bootstrap: str) -> None:
+def fill(address: dict[str, str], storage_format: float = FORMAT) -> None:
+    """Store all that a format has, except the schemas."""
+    fill_records(address)
+    if storage_format >= 10:
+        create_and_delete(address)
+    if storage_format >= 7:
+        enable_dead_letters(address)
+        fill_compacted(address)
+    if storage_format >= 3:
+        fill_share_group(address)
+
+
+def fill_records(address: dict[str, str]) -> None:
     """Store records in every codec, transactions, an offset, a user and an ACL."""
-    address = {"bootstrap.servers": bootstrap}
     client = admin.AdminClient(address)
-    _wait(client.create_topics([admin.NewTopic(n, 1, 1, config=c) for n, c in TOPICS.items()]))
+    finish(client.create_topics([admin.NewTopic(n, 1, config=c) for n, c in TOPICS.items()]))
 
     producers = [Producer({**address, "compression.type": codec}) for codec in CODECS]
     for number, (key, value) in enumerate(EVENTS):
         producer = producers[number // 10 % len(CODECS)]
         producer.produce("events", value, key, timestamp=FIRST_TIMESTAMP + number)
         if number % 10 == 9:
-            assert producer.flush(30) == 0
-    _wait(client.delete_records([TopicPartition("events", 0, DELETED_EVENTS)]))
+            assert producer.flush(60) == 0
+    finish(client.delete_records([TopicPartition("events", 0, DELETED_EVENTS)]))
     for key, value in PRICES:
         producers[0].produce("prices", value, key)
-    assert producers[0].flush(30) == 0
+    assert producers[0].flush(60) == 0
 
     bank = Producer({**address, "transactional.id": "bank"})
-    bank.init_transactions(30)
+    bank.init_transactions(60)
     for value, commit in PAYMENTS:
         bank.begin_transaction()
         bank.produce("payments", value)
-        assert bank.flush(30) == 0
-        (bank.commit_transaction if commit else bank.abort_transaction)(30)
+        assert bank.flush(60) == 0
+        (bank.commit_transaction if commit else bank.abort_transaction)(60)
 
     consumer = Consumer({**address, "group.id": "reports"})
     consumer.commit(offsets=[TopicPartition("events", 0, COMMITTED_OFFSET)], asynchronous=False)
@@ -186,27 +165,26 @@ def fill(bootstrap: str) -> None:
 
     scram = admin.ScramCredentialInfo(admin.ScramMechanism.SCRAM_SHA_256, 4096)
     user = admin.UserScramCredentialUpsertion(USER, scram, PASSWORD.encode())
-    _wait(client.alter_user_scram_credentials([user]))
-    _wait(client.create_acls([ACL]))
+    finish(client.alter_user_scram_credentials([user]))
+    finish(client.create_acls([ACL]))
 
 
-def fill_share_group(bootstrap: str) -> None:
+def fill_share_group(address: dict[str, str]) -> None:
     """Store a group config, and a share group that has accepted all but two records."""
-    address = {"bootstrap.servers": bootstrap}
     client = admin.AdminClient(address)
-    _wait(client.create_topics([admin.NewTopic("jobs", 1, 1, config={"retention.ms": "-1"})]))
+    finish(client.create_topics([admin.NewTopic("jobs", 1, config={"retention.ms": "-1"})]))
     earliest = admin.ConfigEntry(
         "share.auto.offset.reset", "earliest", incremental_operation=admin.AlterConfigOpType.SET
     )
     group = admin.ConfigResource("group", "workers", incremental_configs=[earliest])
-    _wait(client.incremental_alter_configs([group]))
+    finish(client.incremental_alter_configs([group]))
     producer = Producer({**address, "linger.ms": 1000})  # one batch, which arrives in one poll
     for value in JOBS:
         producer.produce("jobs", value)
-    assert producer.flush(30) == 0
+    assert producer.flush(60) == 0
 
     outcomes = {RELEASED_JOB: AcknowledgeType.RELEASE, REJECTED_JOB: AcknowledgeType.REJECT}
-    with worker(bootstrap) as consumer:
+    with worker(address) as consumer:
         jobs = wait_for("the jobs", lambda: consumer.poll(0.1))
         assert [job.value() for job in jobs] == JOBS
         for job in jobs:
@@ -214,22 +192,21 @@ def fill_share_group(bootstrap: str) -> None:
         consumer.commit_sync()
 
 
-def enable_dead_letters(bootstrap: str) -> None:
-    client = admin.AdminClient({"bootstrap.servers": bootstrap})
+def enable_dead_letters(address: dict[str, str]) -> None:
+    client = admin.AdminClient(address)
     config = {"retention.ms": "-1", "errors.deadletterqueue.group.enable": "true"}
-    _wait(client.create_topics([admin.NewTopic(DEAD_LETTERS, 1, 1, config=config)]))
+    finish(client.create_topics([admin.NewTopic(DEAD_LETTERS, 1, config=config)]))
     entry = admin.ConfigEntry(
         "errors.deadletterqueue.topic.name",
         DEAD_LETTERS,
         incremental_operation=admin.AlterConfigOpType.SET,
     )
     group = admin.ConfigResource("group", "workers", incremental_configs=[entry])
-    _wait(client.incremental_alter_configs([group]))
+    finish(client.incremental_alter_configs([group]))
 
 
-def fill_compacted(bootstrap: str) -> None:
+def fill_compacted(address: dict[str, str]) -> None:
     """Store a segment for each record, and wait until the cleaner has purged the tombstone."""
-    address = {"bootstrap.servers": bootstrap}
     client = admin.AdminClient(address)
     config = {
         "cleanup.policy": "compact",
@@ -237,7 +214,7 @@ def fill_compacted(bootstrap: str) -> None:
         "delete.retention.ms": "0",
         "min.cleanable.dirty.ratio": "0",
     }
-    _wait(client.create_topics([admin.NewTopic("stock", 1, 1, config=config)]))
+    finish(client.create_topics([admin.NewTopic("stock", 1, config=config)]))
     producer = Producer(address)
 
     def offsets() -> list[int]:
@@ -247,15 +224,15 @@ def fill_compacted(bootstrap: str) -> None:
         if number == len(STOCK) - 1:  # only a second pass purges a tombstone
             wait_for("the first pass", lambda: 1 not in offsets())
         producer.produce("stock", value, key, timestamp=FIRST_TIMESTAMP + 1000 * number)
-        assert producer.flush(30) == 0
+        assert producer.flush(60) == 0
     wait_for("compaction", lambda: offsets() == STOCK_OFFSETS)
 
 
-def create_and_delete(bootstrap: str) -> None:
+def create_and_delete(address: dict[str, str]) -> None:
     """Store the traces of a deleted topic."""
-    client = admin.AdminClient({"bootstrap.servers": bootstrap})
-    _wait(client.create_topics([admin.NewTopic(DELETED_TOPIC, 1, 1)]))
-    _wait(client.delete_topics([DELETED_TOPIC]))
+    client = admin.AdminClient(address)
+    finish(client.create_topics([admin.NewTopic(DELETED_TOPIC, 1)]))
+    finish(client.delete_topics([DELETED_TOPIC]))
 
 
 def fill_registry(client: SchemaRegistryClient) -> None:
@@ -265,46 +242,7 @@ def fill_registry(client: SchemaRegistryClient) -> None:
         client.register_schema(subject, schema)
 
 
-def _wait(futures) -> None:
+def finish(futures) -> None:
+    """Wait for the results of an admin request."""
     for future in futures.values():
-        future.result(30)
-
-
-def record(storage_format: int, kavka: str) -> None:
-    """Fill a broker started by the ``kavka`` executable, stop it and archive its files."""
-    with tempfile.TemporaryDirectory() as name:
-        directory = Path(name)
-        if storage_format > 1:
-            (directory / "sample.keys").touch(0o600)
-            (directory / "sample.keys").write_text(
-                (HERE.parent / "encryption/one.keys").read_text()
-            )
-        bootstrap = f"127.0.0.1:{free_port()}"
-        values = {**settings(storage_format, directory), "listeners": f"PLAINTEXT://{bootstrap}"}
-        if storage_format > 1:
-            values["management.listener"] = ""
-            values["log.encryption.key.location"] = "sample.keys"
-        values["log.cleaner.backoff.ms"] = "200"
-        values["log.dirs"] = "data"  # relative, so that no path of this machine is stored
-        command = [kavka, "serve", *(f"--set={key}={value}" for key, value in values.items())]
-        with subprocess.Popen(command, cwd=directory, stdout=subprocess.PIPE, text=True) as broker:
-            try:
-                assert "is ready" in broker.stdout.readline()
-                fill(bootstrap)
-                if storage_format > 9:
-                    create_and_delete(bootstrap)
-                if storage_format > 6:
-                    enable_dead_letters(bootstrap)
-                    fill_compacted(bootstrap)
-                if storage_format > 2:
-                    fill_share_group(bootstrap)
-                    fill_registry(registry(values))
-            finally:
-                broker.terminate()
-        with tarfile.open(archive(storage_format), "w:gz") as tar:
-            for entry in sorted(directory.iterdir()):
-                tar.add(entry, entry.name)
-
-
-if __name__ == "__main__":
-    record(int(sys.argv[1]), str(Path(sys.argv[2]).absolute()))
+        future.result(60)

@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tests import encryption
 from tests.cluster.kafka_cluster import Cluster
 from tests.support.broker_process import wait_for
-from tests.support.releases import COMMITS, launch_release, unpack
+from tests.support.releases import PREVIOUS_RELEASE, launch_release, unpack
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, needs_zookeeper]
@@ -100,12 +100,12 @@ def roll(cluster):
             cluster.wait_for_isr(topic, 3, 120)
 
 
-@pytest.mark.parametrize("version", [*COMMITS, "this version"])
+@pytest.mark.parametrize("version", ["previous release", "this version"])
 def test_no_compacted_log_is_copied_again(version, tmp_path):
     with running_zookeeper(tmp_path / "zookeeper") as zookeeper, ThreadPoolExecutor() as pool:
         cluster = Cluster(zookeeper, tmp_path, 3, SETTINGS)
         load = Load(cluster.bootstrap)
-        source = unpack(COMMITS[version], tmp_path) if version in COMMITS else None
+        source = unpack(PREVIOUS_RELEASE, tmp_path) if version == "previous release" else None
         try:
             for member in cluster.members.values():
                 launch_release(member, source) if source else member.launch()
@@ -168,23 +168,22 @@ class Tables:
         assert self.producer.flush(120) == 0
         end(120)
 
-    def restart(self, member, source, *, has_new_disk=False):
-        """Restart a broker from ``source``, or else as this version, with writes in between."""
+    def upgrade(self, member, *, has_new_disk):
+        """Restart a broker as this version, with writes in between."""
         assert member.stop() == 0
         if has_new_disk:
             shutil.rmtree(member.data_dir)
         self.write()
-        launch_release(member, source) if source else member.launch()
-        member.await_ready()
+        member.start()
         for topic in (*self.topics, "__transaction_state"):
             self.cluster.wait_for_isr(topic, 3, 120)
         for topic in self.topics:
             assert read_table(self.settings, topic, 1) == self.expected
 
 
-def test_copies_between_the_versions_survive_an_upgrade_and_a_rollback(tmp_path):
+def test_copies_between_the_versions_survive_an_upgrade(tmp_path):
     settings = {**SETTINGS, "log.encryption.key.location": encryption.ONE}
-    release = unpack(COMMITS["0.9.0"], tmp_path)
+    release = unpack(PREVIOUS_RELEASE, tmp_path)
     with running_zookeeper(tmp_path / "zookeeper") as zookeeper:
         cluster = Cluster(zookeeper, tmp_path, 3, settings)
         try:
@@ -194,11 +193,9 @@ def test_copies_between_the_versions_survive_an_upgrade_and_a_rollback(tmp_path)
             cluster.wait_for_brokers(cluster.members)
             tables = Tables(cluster)
             tables.write()
-            # In each direction, the first broker copies from the other version, and the last from
-            # its own.
-            for source in (None, release):
-                for number, member in cluster.members.items():
-                    tables.restart(member, source, has_new_disk=number != 2)
+            # The first broker copies from the previous release, and the last from this version.
+            for number, member in cluster.members.items():
+                tables.upgrade(member, has_new_disk=number != 2)
             for complaint in ("copy a log again", "Truncated committed", "damaged", "are missing"):
                 assert complaint not in cluster.logs()
         finally:

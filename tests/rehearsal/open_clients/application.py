@@ -4,7 +4,6 @@ from tests.rehearsal.clients import Application
 from tests.rehearsal.model import Topic
 from tests.rehearsal.open_clients.fleet import Fleet
 from tests.rehearsal.site import Site, Violation
-from tests.rehearsal.step import is_outdated
 
 
 class FleetApplication(Application):
@@ -18,9 +17,6 @@ class FleetApplication(Application):
         return [site.bootstrap, *login]
 
     def report(self, text: str) -> None:
-        is_admin = text.partition(" ")[0].endswith("-admin")
-        if is_admin and is_outdated(self.site):
-            return  # the previous release does not forward admin requests to a new controller
         self.site.violations.append(Violation("open-clients", text))
 
     def start(self) -> None:

@@ -15,15 +15,7 @@ def one_broker_each(site) -> bool:
 
 @step("upgrade.md#upgrade", is_outdated)
 def upgrade(site, load):
-    for machine in site.rolling():
-        machine.program = site.program
-
-
-@step("upgrade.md#downgrade", by_hand)
-def roll_back(site, load):
-    previous = site.previous_release()
-    for machine in site.rolling():
-        machine.program = previous
+    site.upgrade()
 
 
 @step("cluster-maintenance.md#rolling-restart", by_hand)

@@ -128,8 +128,6 @@ def _undo_commands(site: Cluster, report: str) -> list[str]:
 
 def _surviving(site: Cluster) -> list[Feature]:
     """Return the features that must outlast a recovery without being set again."""
-    if any(each.program is not site.program for each in site.machines):
-        return []  # releases before 0.8.0 save no rules
     if standalone(site):
         return []
     return [each for each in site.features.values() if each.survives_recovery]

@@ -1,4 +1,4 @@
-"""A cluster is upgraded from a release without start numbers, and downgraded again, under load."""
+"""A cluster is upgraded from the previous release under load, and loses nothing."""
 
 import shutil
 from contextlib import ExitStack
@@ -7,17 +7,15 @@ import pytest
 
 from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
-from tests.support.releases import launch_release, unpack
+from tests.support.releases import PREVIOUS_RELEASE, launch_release, unpack
 from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, needs_zookeeper]
 
-RELEASE = "6051b8bc"  # 0.12.0
-
 
 @pytest.mark.parametrize("wipes", [False, True], ids=["same disks", "new disks"])
 def test_each_broker_rejoins_the_isrs_of_both_versions(tmp_path, wipes):
-    source = unpack(RELEASE, tmp_path)
+    source = unpack(PREVIOUS_RELEASE, tmp_path)
     with ExitStack() as stack:
         zookeeper = stack.enter_context(running_zookeeper(tmp_path / "zookeeper"))
         cluster = Cluster(zookeeper, tmp_path, settings={"min.insync.replicas": "2"})
@@ -29,18 +27,13 @@ def test_each_broker_rejoins_the_isrs_of_both_versions(tmp_path, wipes):
         cluster.create("t")
         writer = Writer(cluster, "t").start()
 
-        for is_upgrade in (True, False, True):
-            for member in cluster.members.values():
-                assert member.stop() == 0
-                writer.progress()
-                if wipes:
-                    shutil.rmtree(member.data_dir)
-                if is_upgrade:
-                    member.launch()
-                else:
-                    launch_release(member, source)
-                member.await_ready()
-                cluster.wait_for_isr("t", 3)
+        for member in cluster.members.values():
+            assert member.stop() == 0
+            writer.progress()
+            if wipes:
+                shutil.rmtree(member.data_dir)
+            member.start()
+            cluster.wait_for_isr("t", 3)
         writer.stop()
         verify_records(writer)
         assert compare_replicas(cluster, "t") > 0

@@ -1,0 +1,19 @@
+"""The data directories of released standalone brokers open whole and accept new writes."""
+
+import pytest
+
+from tests.support.broker_process import free_port, running_broker
+from tests.upgrade import archives, checks, sample, standalone
+
+
+@pytest.mark.parametrize("number", archives.versions("format"))
+def test_a_data_directory_opens_whole(number, tmp_path):
+    storage_format = float(number)
+    settings = standalone.unpack(storage_format, tmp_path)
+    sasl = f"127.0.0.1:{free_port()}"
+    settings["listeners"] = f"PLAINTEXT://127.0.0.1:{free_port()},SASL_PLAINTEXT://{sasl}"
+    with running_broker(tmp_path / "data", settings) as broker:
+        checks.require_whole({"bootstrap.servers": broker.bootstrap}, storage_format)
+        checks.require_user({"bootstrap.servers": sasl, "security.protocol": "SASL_PLAINTEXT"})
+        if storage_format >= 3:
+            checks.continue_schemas(sample.registry(settings))
