@@ -19,7 +19,7 @@ from tests.cluster.instances import Load
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.receivers import running_hook
-from tests.support.releases import unpack
+from tests.support.releases import PREVIOUS_RELEASE, unpack
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
@@ -112,7 +112,7 @@ def key_rotation(site: Site) -> None:
 def upgrade_with_open_incidents(site: Site) -> None:
     """PagerDuty gets each incident once, and its resolution from the new release."""
     package = site.install_copy()
-    releases = [unpack("b774a1af", site.directory), package.parent]
+    releases = [unpack(PREVIOUS_RELEASE, site.directory), package.parent]
     pagerduty = site.stack.enter_context(running_hook())
     console = f"127.0.0.1:{free_port()}"
     site.browser = Browser(f"http://{console}")

@@ -21,11 +21,16 @@ def recorded_in(name: str) -> Path:
     return Path("/tmp/kavka-samples", name)
 
 
-def versions(kind: str) -> list:
-    """Return a test parameter for each version of a kind. All but the newest are long tests."""
+def all_versions(kind: str) -> list[str]:
+    """Return the versions that have a sample of a kind, oldest first."""
     names = (each.name.removesuffix(".tar.gz") for each in HERE.glob(f"{kind}-*.tar.gz"))
     found = (name.removeprefix(f"{kind}-") for name in names)
-    *older, newest = sorted(found, key=lambda version: [*map(int, version.split("."))])
+    return sorted(found, key=lambda version: [*map(int, version.split("."))])
+
+
+def versions(kind: str) -> list:
+    """Return a test parameter for each version of a kind. All but the newest are long tests."""
+    *older, newest = all_versions(kind)
     return [*(pytest.param(each, marks=pytest.mark.long) for each in older), newest]
 
 

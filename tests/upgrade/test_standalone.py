@@ -6,7 +6,7 @@ from tests.support.broker_process import free_port, running_broker
 from tests.upgrade import archives, checks, sample, standalone
 
 
-@pytest.mark.parametrize("number", archives.versions("format"))
+@pytest.mark.parametrize("number", archives.all_versions("format"))
 def test_a_data_directory_opens_whole(number, tmp_path):
     storage_format = float(number)
     settings = standalone.unpack(storage_format, tmp_path)

@@ -233,7 +233,9 @@ def full_disk(stage: Stage) -> None:
         entity, limit = f"--topic {TOPIC}", "max.message.bytes"
     stage.kavka(f"configs alter {entity} --add-config {limit}=80")  # a marker has 78 bytes
     stage.fleet.start()
-    wait_for("rejections", lambda: all(each.errors for each in stage.fleet.producers))
+    waiting = () if stage.is_kafka else ("aiokafka-transactional",)  # until there is room
+    failing = [each for each in stage.fleet.producers if each.name not in waiting]
+    wait_for("rejections", lambda: all(each.errors for each in failing))
     stage.kavka(f"configs alter {entity} --delete-config {limit}")
 
 
