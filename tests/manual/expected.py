@@ -445,6 +445,8 @@ EXPECTED = {
         not_run={
             "/opt/kavka/bin/python3 -m venv /opt/kavka-2": DOWNLOADS,
             "ln -sfn kavka-2 /opt/kavka": "changes /opt",
+            "umask 077": "needs a key file in UTF-16",
+            "cd ~/.kavka/instances/orders": "needs an instance of 1.0.0",
         },
     ),
 }
