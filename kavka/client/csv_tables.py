@@ -217,10 +217,11 @@ def _find_header(head: list[str], separators: str, layout: Layout) -> _Header | 
     """
     names = {_key(name): name for name in layout.columns}
     names |= {_key(alias): name for alias, name in layout.aliases.items()}
+    usual = "," if "," in separators else separators  # a lone column's cells may hold the others
     doubtful = None
     for number, line in enumerate(head, 1):
         readings = []
-        for separator in separators:
+        for separator in [each for each in separators if each in line] or [usual]:
             cells = _split(line, separator)[: _COLUMNS_MAX + 1]
             columns = [names.get(_key(each), "") for each in cells]
             readings.append(_Header(number, separator, cells, columns))

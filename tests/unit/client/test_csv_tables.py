@@ -102,3 +102,8 @@ def test_a_number_with_one_reading_is_accepted(cell: str) -> None:
 def test_any_other_number_is_an_error(cell: str, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         whole_number(cell, "offset")
+
+
+@pytest.mark.parametrize("cell", ["SELECT 1;", ";", "a|b|c", "a\tb"])
+def test_a_single_column_keeps_what_would_be_a_separator(cell: str) -> None:
+    assert read(f"name\n{cell}\n", LAYOUT._replace(is_exact=True)) == ([{"name": cell}], [])
