@@ -139,7 +139,8 @@ class Table:
         if not header:
             return True
         width = len(header)
-        if len(cells) > width and any(map(str.strip, cells[width:])):
+        surplus = cells[width:] if self._is_strict else map(str.strip, cells[width:])
+        if any(surplus):
             raise TableError.at(line, tr("it has more cells than the header"))
         starts_alike = _folded(cells[0]) == header[0]  # which spares most rows the comparison
         if not starts_alike or [*map(_folded, cells[:width])] != header:

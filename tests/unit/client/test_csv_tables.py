@@ -107,3 +107,8 @@ def test_any_other_number_is_an_error(cell: str, message: str) -> None:
 @pytest.mark.parametrize("cell", ["SELECT 1;", ";", "a|b|c", "a\tb"])
 def test_a_single_column_keeps_what_would_be_a_separator(cell: str) -> None:
     assert read(f"name\n{cell}\n", LAYOUT._replace(is_exact=True)) == ([{"name": cell}], [])
+
+
+def test_exact_cells_lose_no_comma_before_a_final_space() -> None:
+    with pytest.raises(TableError, match="Line 2: it has more cells"):
+        read("name\nHello, \n", LAYOUT._replace(is_exact=True))
