@@ -14,7 +14,7 @@ from kavka.client.diagnostics.health import assess
 from kavka.client.diagnostics.health_checks import Facts
 from kavka.management.tasks import reassignment as task
 from kavka.management.tasks.job import TaskFailure
-from kavka.protocol.errors import ErrorCode
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication.replicas import move_progress
 from tests.simulator.admin import client_of, reassign
 from tests.simulator.agreement import stored_config
@@ -96,6 +96,21 @@ def test_a_cancelled_task_reports_a_move_that_has_continued():
     start(cluster, 1, 2)
     cluster.wait(undoing.done)
     undoing.result()
+
+
+def test_a_task_that_fails_in_its_first_wave_removes_its_throttle(monkeypatch):
+    cluster = Cluster(machines="abcd")
+    refusal = KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Not allowed")
+    monkeypatch.setattr(reassignment, "submit", mock.AsyncMock(side_effect=refusal))
+    stored = mock.Mock(parameters={"topics": {"t": {0: [1, 2, 4]}}, "throttle": 1000}, withdrawn={})
+    job = mock.AsyncMock(cluster=client_of(1), task=stored, checkpoint=None)
+
+    async def run():
+        with pytest.raises(KafkaError, match="Not allowed"):
+            await task.KIND.run(job)
+
+    cluster.run(run())
+    assert not stored_config(cluster.zookeeper, "topics", "t").keys() & REPLICAS
 
 
 def test_a_partition_that_copies_nothing_is_not_throttled():
