@@ -214,7 +214,8 @@ def _find_header(head: list[str], separators: str, layout: Layout) -> _Header | 
     """Return the first line that names the required columns.
 
     A line with one known name beside other text may be a part of the title, as in
-    ``Name,Production``. It is the header only if no better line follows.
+    ``Name,Production``. It is the header only if no better line follows, or if the cells hold
+    data, which can resemble any header.
     """
     names = {_key(name): name for name in layout.columns}
     names |= {_key(alias): name for alias, name in layout.aliases.items()}
@@ -228,7 +229,8 @@ def _find_header(head: list[str], separators: str, layout: Layout) -> _Header | 
             readings.append(_Header(number, separator, cells, columns))
         header = max(readings, key=lambda each: each.known)
         if set(layout.required) <= set(header.columns):
-            if header.known > 1 or len(header.cells) == 1:
+            may_be_title = header.known == 1 and len(header.cells) > 1
+            if layout.is_exact or not may_be_title:
                 return header
             doubtful = doubtful or header
     return doubtful

@@ -112,3 +112,9 @@ def test_a_single_column_keeps_what_would_be_a_separator(cell: str) -> None:
 def test_exact_cells_lose_no_comma_before_a_final_space() -> None:
     with pytest.raises(TableError, match="Line 2: it has more cells"):
         read("name\nHello, \n", LAYOUT._replace(is_exact=True))
+
+
+def test_a_row_of_data_that_resembles_a_better_header_takes_no_rows_with_it() -> None:
+    layout = Layout(("key", "value"), ("value",), is_exact=True)
+    rows, _ = read("value,note\nfirst,x\nkey,value\nlast,y\n", layout)
+    assert rows == [{"value": "first"}, {"value": "key"}, {"value": "last"}]
