@@ -44,7 +44,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Log directory failed"
-          description: "Replace the disk and restart the broker."
+          description: "Mount, repair or replace the disk, and restart the broker."
       - alert: KavkaDamagedRecords
         expr: max by (job) (kavka_health_condition{condition="damaged_records"}) == 1
         for: 2m

@@ -67,6 +67,7 @@ def test_a_missing_disk_takes_no_records_and_returns_whole(machine):
         doctor = kavka(broker, "doctor")
         assert doctor.returncode == 1
         assert str(machine.disks[1]) in doctor.stdout
+        assert "Mount, repair or replace the disk" in doctor.stdout
         assert "Mount its disk" in broker.log()
         machine.mount(1)  # before the shutdown, which must not take the disk for a failed one
     with machine.running() as broker, WireClient(broker.port) as client:

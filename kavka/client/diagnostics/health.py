@@ -113,7 +113,7 @@ _FAILED_DIRECTORY: Final = Reported(
     count=lambda report: report.failed_directories,
     problem=lambda names: tr("A log directory has failed on %(brokers)s", brokers=names),
     passed=tr("All log directories are online"),
-    advice=tr("Replace the disk and restart the broker."),
+    advice=tr("Mount, repair or replace the disk, and restart the broker."),
     on_disk=True,
 )
 _SLOW_DISK: Final = msgspec.structs.replace(

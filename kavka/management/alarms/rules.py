@@ -292,7 +292,7 @@ BUILT_IN_RULES: Final[Mapping[str, Rule]] = {
         ">",
         0,
         "critical",
-        tr("Replace the disk and restart the broker."),
+        tr("Mount, repair or replace the disk, and restart the broker."),
         periods=1,
     ),
     "certificate-expiry": _rule(
