@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 _FIRST_WITH_FENCED = 4
+_DROPS_TRANSACTIONS = "kafka-python 3.0."
 
 
 async def handle(
@@ -47,12 +48,25 @@ async def handle(
     denied = _authorization_error(broker, request, body.transactional_id)
     if denied is not None:
         return InitProducerIdResponse(error_code=denied, producer_id=-1, producer_epoch=-1)
-    result = await _init_producer_id(broker, body)
+    if _would_drop_transaction(request, body):
+        result = ProducerResult(ErrorCode.PRODUCER_FENCED)
+    else:
+        result = await _init_producer_id(broker, body)
     return InitProducerIdResponse(
         error_code=fenced_code(result.error, request.version, _FIRST_WITH_FENCED),
         producer_id=result.identity.producer_id,
         producer_epoch=result.identity.epoch,
     )
+
+
+def _would_drop_transaction(request: "Request", body: InitProducerIdRequest) -> bool:
+    """Return whether a new epoch would let the client report an aborted transaction as committed.
+
+    kafka-python 3.0 asks for one after a batch's sequence or epoch is refused. If it gets one, its
+    pending commit succeeds without a request.
+    """
+    is_bump = body.transactional_id is not None and body.producer_id != NO_PRODUCER_ID
+    return is_bump and request.connection.client_software.startswith(_DROPS_TRANSACTIONS)
 
 
 def _authorization_error(

@@ -226,8 +226,15 @@ def test_kafka_python_is_told_at_once_and_can_abort(site):
     with pytest.raises(kafka.errors.KafkaError, match="PolicyViolation"):
         transact(b"rejected")
     producer.abort_transaction()
+    site.free()
+    with pytest.raises(kafka.errors.KafkaError, match="ProducerFenced|BUMPING_PRODUCER_EPOCH"):
+        transact(b"skips the rejected sequence")
     producer.close()
-    assert site.committed() == ["first"]
+    producer = kafka.KafkaProducer(bootstrap_servers=site.bootstrap, transactional_id="t")
+    producer.init_transactions()
+    transact(b"last")
+    producer.close()
+    assert site.committed() == ["first", "last"]
 
 
 @contextmanager

@@ -72,7 +72,7 @@ UNPREVENTABLE = {
     losses.power_loss: [_SEQUENCE_GAP, _NO_EPOCHS],
     losses.unclean_election: [_SEQUENCE_GAP, _NO_EPOCHS],
     losses.recreation: [_NO_EPOCHS],
-    losses.full_disk: [r"((aiokafka|kafka-python)-idempotent|librdkafka-transactional) fails"],
+    losses.full_disk: [r"(aiokafka-idempotent|kafka-python-.*|librdkafka-transactional) fails"],
     losses.file_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.copy_restore: [_ANY_PRODUCER, _ANY_CONSUMER],
     losses.salvage: [],
