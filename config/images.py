@@ -18,18 +18,26 @@ from kavka.config.lookups import has_file
 from kavka.config.option import ConfigError
 from kavka.config.options import LISTENER_PREFIX, Setting, option_of
 
+BITNAMI_FILE: Final = "/bitnami/kafka/config/server.properties"
+"""The file with which Bitnami's image ignores its variables."""
+MOUNTED_DIRECTORY: Final = "KAFKA_MOUNTED_CONF_DIR"
 # Mount points: Apache's and Confluent's first, then Bitnami's.
 MOUNTED_FILES: Final = (
     "/mnt/shared/config/server.properties",
-    "/bitnami/kafka/config/server.properties",
+    BITNAMI_FILE,
     "/opt/bitnami/kafka/config/server.properties",
 )
 JAAS_FILES: Final = (
     "/bitnami/kafka/config/kafka_jaas.conf",
     "/opt/bitnami/kafka/config/kafka_jaas.conf",
+    "/opt/bitnami/kafka/conf/kafka_jaas.conf",
 )
 SECRETS_DIR: Final = "/etc/kafka/secrets"
-CERTS_DIRS: Final = ("/bitnami/kafka/config/certs", "/opt/bitnami/kafka/config/certs")
+CERTS_DIRS: Final = (
+    "/bitnami/kafka/config/certs",
+    "/opt/bitnami/kafka/config/certs",
+    "/opt/bitnami/kafka/conf/certs",
+)
 BITNAMI_CLIENT_FILES: Final = (
     "/opt/bitnami/kafka/config/consumer.properties",
     "/opt/bitnami/kafka/config/producer.properties",
@@ -45,7 +53,9 @@ _RENAMED: Final = {
     "CLUSTER_ID": "cluster.id",
     "KAFKA_KRAFT_CLUSTER_ID": "cluster.id",
     "KAFKA_TLS_CLIENT_AUTH": "ssl.client.auth",
+    "KAFKA_CFG_TLS_CLIENT_AUTH": "ssl.client.auth",
 }
+_LISTENERS_CLIENT_AUTH: Final = r"KAFKA_TLS_(.+)_CLIENT_AUTH"
 # These variables name a file in SECRETS_DIR. The setting is its path or its content.
 _SECRET_PATHS: Final = {
     "KAFKA_SSL_KEYSTORE_FILENAME": "ssl.keystore.location",
@@ -60,6 +70,9 @@ _CREDENTIAL_VARIABLES: Final = frozenset(
     {
         *("KAFKA_CERTIFICATE_PASSWORD", "KAFKA_TLS_TRUSTSTORE_FILE", "KAFKA_TLS_TYPE"),
         *("KAFKA_CLIENT_USERS", "KAFKA_CLIENT_PASSWORDS"),
+        # The names in earlier releases of Bitnami's image
+        *("KAFKA_CFG_TLS_TYPE", "KAFKA_CLIENT_USER", "KAFKA_CLIENT_PASSWORD"),
+        *("KAFKA_BROKER_USER", "KAFKA_BROKER_PASSWORD"),
         *("KAFKA_INTER_BROKER_USER", "KAFKA_INTER_BROKER_PASSWORD"),
     }
 )
@@ -91,7 +104,11 @@ _WURSTMEISTER_VARIABLES: Final = frozenset(
     {_CREATE_TOPICS, "KAFKA_ADVERTISED_HOST_NAME", "KAFKA_ADVERTISED_PORT", "HOSTNAME_COMMAND"}
 )
 # The JVM gets these variables in this order, and the last value of a property wins.
-_JAVA_OPTIONS: Final = ("JAVA_TOOL_OPTIONS", "KAFKA_JMX_OPTS", "KAFKA_OPTS", "EXTRA_ARGS")
+_JAVA_OPTIONS: Final = (
+    *("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS"),
+    *("KAFKA_GC_LOG_OPTS", "KAFKA_JMX_OPTS", "KAFKA_LOG4J_OPTS", "KAFKA_OPTS", "EXTRA_ARGS"),
+    "_JAVA_OPTIONS",
+)
 _JAVA_PROPERTY: Final = r"""(?<![^\s"'])-D([^\s=]+)=(=?)["']?([^\s"']*)"""
 _JAAS_PROPERTY: Final = "java.security.auth.login.config"
 _ROOT_LOG_LEVEL: Final = "KAFKA_LOG4J_ROOT_LOGLEVEL"
@@ -159,7 +176,7 @@ def disabled(environment: Mapping[str, str]) -> ImageEnvironment:
         for variable, _ in _kafka_variables(environment)
         if variable in {*_RENAMED, *_SECRET_PATHS, *_SECRET_CONTENTS, *_CREDENTIAL_VARIABLES}
         or variable.startswith(_BITNAMI_PREFIX)
-        or is_broker_setting(Setting(_setting_name(variable), "", ""))
+        or _is_broker_setting(Setting(_setting_name(variable), "", ""))
     ]
     warning = (
         f"Ignoring the environment variables {', '.join(seen)}. To apply them as Kafka's container "
@@ -168,21 +185,22 @@ def disabled(environment: Mapping[str, str]) -> ImageEnvironment:
     return ImageEnvironment(warnings=(warning,) if seen else (), is_enabled=False)
 
 
-def with_secrets(environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
-    """Return the environment with the values of Bitnami's ``*_FILE`` variables, and warnings.
+def with_secrets(environment: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
+    """Replace each of Bitnami's ``NAME_FILE`` variables by ``NAME``, with the file's content.
 
-    As in that image, a file overrides its variable, and an unreadable one causes only a warning.
+    Returns the new environment, and the error for each variable that stays because of one.
     """
-    result, warnings = dict(environment), []
+    result, unreadable = dict(environment), {}
     for variable, path in environment.items():
         match = re.fullmatch(_SECRET_FILE, variable)
         if match is None or not path:
             continue
         try:
-            result[match[1]] = _read_text(path, variables.origin(variable)).rstrip("\r\n")
+            result[match[1]] = read_text(path, variables.origin(variable)).rstrip("\r\n")
+            del result[variable]
         except ConfigError as error:
-            warnings.append(f"WARNING: {variable} is NOT applied: {error.message}")
-    return result, warnings
+            unreadable[variable] = error.message
+    return result, unreadable
 
 
 def read(environment: Mapping[str, str]) -> ImageEnvironment:
@@ -198,13 +216,15 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
             continue
         if variable == "KAFKA_ZOOKEEPER_CONNECT" and is_embedded_zookeeper(value):
             continue
+        if not value and re.fullmatch(_LISTENERS_CLIENT_AUTH, variable):
+            continue
         if variable == _ROOT_LOG_LEVEL and value.upper() in LOG_LEVELS.words:
             settings.append(Setting("log.level", value.upper(), variables.origin(variable)))
         elif re.fullmatch(_JVM_OR_IMAGE_VARIABLE, variable):
             ignored.append(variable)
         elif value or _setting_name(variable) not in _EMPTY_MEANS_UNSET:
             settings.append(_setting(variable, value))
-    keys = {setting.key for setting in settings if is_broker_setting(setting)}
+    keys = {setting.key for setting in settings if _is_broker_setting(setting)}
     warning = f"Ignoring variables for the JVM or Kafka's image: {', '.join(ignored)}"
     if not keys and registry_image.is_replaced(environment):
         defaults, warnings = registry_image.read(environment)
@@ -248,7 +268,7 @@ def embedded_zookeeper_port(path: str) -> int | None:
     """Return the port of the ZooKeeper that Testcontainers configured in ``path``, if it did."""
     if os.path.abspath(path) not in EMBEDDED_ZOOKEEPER_FILES or not os.access(path, os.F_OK):
         return None
-    found = re.search(r"^clientPort=(\d+)$", _read_text(path, "Testcontainers"), re.MULTILINE)
+    found = re.search(r"^clientPort=(\d+)$", read_text(path, "Testcontainers"), re.MULTILINE)
     return int(found[1]) if found else None
 
 
@@ -274,11 +294,13 @@ def _kafka_variables(environment: Mapping[str, str]) -> list[tuple[str, str]]:
 
 
 def _setting_name(variable: str) -> str:
+    if match := re.fullmatch(_LISTENERS_CLIENT_AUTH, variable):
+        return f"{LISTENER_PREFIX}{match[1].lower()}.ssl.client.auth"
     prefix = _BITNAMI_PREFIX if variable.startswith(_BITNAMI_PREFIX) else _PREFIX
     return _RENAMED.get(variable) or variables.setting_name(variable.removeprefix(prefix))
 
 
-def is_broker_setting(setting: Setting) -> bool:
+def _is_broker_setting(setting: Setting) -> bool:
     """Return whether Kavka or Kafka has a setting of this name."""
     return option_of(setting.key) is not None or kafka_table.find(setting.key) is not None
 
@@ -288,7 +310,7 @@ def _setting(variable: str, value: str) -> Setting:
     if variable in _SECRET_PATHS:
         return Setting(_SECRET_PATHS[variable], os.path.join(SECRETS_DIR, value), origin)
     if variable in _SECRET_CONTENTS:
-        secret = _read_text(os.path.join(SECRETS_DIR, value), origin)
+        secret = read_text(os.path.join(SECRETS_DIR, value), origin)
         return Setting(_SECRET_CONTENTS[variable], secret.rstrip("\r\n"), origin)
     try:
         # The images paste each value into a properties file, where backslashes are escapes.
@@ -297,7 +319,8 @@ def _setting(variable: str, value: str) -> Setting:
         raise ConfigError("", f"Invalid escape sequence: {error} ({origin})") from None
 
 
-def _read_text(path: str, origin: str) -> str:
+def read_text(path: str, origin: str) -> str:
+    """Return the text of a file that ``origin`` names. Raises ConfigError."""
     try:
         with open(path, "rb") as file:
             return properties.decode(file.read())
@@ -328,9 +351,11 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
 
     Returns an empty list if no such key store exists.
     """
-    pem = environment.get("KAFKA_TLS_TYPE", "JKS").upper() == "PEM"
+    kind = environment.get("KAFKA_TLS_TYPE") or environment.get("KAFKA_CFG_TLS_TYPE", "JKS")
+    pem = kind.upper() == "PEM"
     extension = "pem" if pem else "jks"
-    candidates = (os.path.join(each, f"kafka.keystore.{extension}") for each in CERTS_DIRS)
+    directories = (*_in_mounted_directory(environment, "certs"), *CERTS_DIRS)
+    candidates = (os.path.join(each, f"kafka.keystore.{extension}") for each in directories)
     key_store = next(filter(has_file, candidates), None)
     if key_store is None:
         return []
@@ -343,14 +368,19 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
     }
     if pem:
         key = os.path.join(directory, "kafka.keystore.key")
-        values["ssl.keystore.key"] = _read_text(key, origin)
-        values["ssl.keystore.certificate.chain"] = _read_text(key_store, origin)
+        values["ssl.keystore.key"] = read_text(key, origin)
+        values["ssl.keystore.certificate.chain"] = read_text(key_store, origin)
     else:
         values["ssl.keystore.location"] = key_store
     if password := environment.get("KAFKA_CERTIFICATE_PASSWORD"):
         stores = ("key",) if pem else ("key", "keystore", "truststore")
         values.update({f"ssl.{store}.password": password for store in stores})
     return [Setting(name, value, origin) for name, value in values.items()]
+
+
+def _in_mounted_directory(environment: Mapping[str, str], name: str) -> list[str]:
+    directory = environment.get(MOUNTED_DIRECTORY)
+    return [os.path.join(directory, name)] if directory else []
 
 
 # -- SASL users ----------------------------------------------------------------------------
@@ -364,16 +394,12 @@ def with_sasl_users(
     The entries come from the JAAS file, or from Bitnami's user variables.
     Returns the new configuration and warnings. Raises ConfigError.
     """
-    sections = _jaas_sections(environment)
+    sections = jaas_sections(environment)
     added: dict[str, str] = {}
     listeners = _sasl_mechanisms(config)
     for listener, mechanisms in listeners.items():
         inter_broker = listener == config.inter_broker_listener
-        entries = (
-            sections.get(f"{listener.lower()}.KafkaServer")
-            or sections.get("KafkaServer")
-            or _bitnami_entries(environment, inter_broker)
-        )
+        entries = server_entries(sections, listener) or _bitnami_entries(environment, inter_broker)
         for mechanism in mechanisms:
             entry = next((e for e in entries if e.module == jaas.LOGIN_MODULES[mechanism]), None)
             if entry is not None and config.listener_value(listener, _JAAS, mechanism) is None:
@@ -381,6 +407,13 @@ def with_sasl_users(
                 added[name] = jaas.render(entry)
     warnings = _unused_user_warnings(environment, list(sections), listeners)
     return BrokerConfig({**config.static, **added}) if added else config, warnings
+
+
+def server_entries(
+    sections: Mapping[str, list[jaas.JaasEntry]], listener: str
+) -> list[jaas.JaasEntry]:
+    """Return the entries of a JAAS file that are meant for a listener."""
+    return sections.get(f"{listener.lower()}.KafkaServer") or sections.get("KafkaServer", [])
 
 
 def _sasl_mechanisms(config: BrokerConfig) -> dict[str, tuple[str, ...]]:
@@ -418,7 +451,7 @@ def _unused_user_warnings(
 
 def client_login(environment: Mapping[str, str]) -> str | None:
     """Return the ``KafkaClient`` section of the JAAS file as a ``sasl.jaas.config``, if any."""
-    entries = _jaas_sections(with_secrets(environment)[0]).get("KafkaClient")
+    entries = jaas_sections(with_secrets(environment)[0]).get("KafkaClient")
     return jaas.render(entries[0]) if entries else None
 
 
@@ -460,22 +493,34 @@ def _client_protocol(environment: Mapping[str, str]) -> str:
     return entry.partition(":")[2].strip()
 
 
-def _jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEntry]]:
-    """Read the JAAS file that the JVM's options name, or else the one mounted for Bitnami."""
-    system_properties: dict[str, str] = {}
-    origin = "mounted for Bitnami's image"
+def java_properties(environment: Mapping[str, str]) -> dict[str, Setting]:
+    """Return the system properties that the variables would give to Kafka's JVM."""
+    found = {}
     for variable in _JAVA_OPTIONS:
         for name, equals, value in re.findall(_JAVA_PROPERTY, environment.get(variable, "")):
             # A second "=" tells Java to read no other JAAS file.
-            system_properties[name] = value if name == _JAAS_PROPERTY else equals + value
-            if name == _JAAS_PROPERTY:
-                origin = variables.origin(variable)
-    path = system_properties.get(_JAAS_PROPERTY) or next(filter(has_file, JAAS_FILES), None)
+            text = value if name == _JAAS_PROPERTY else equals + value
+            found[name] = Setting(name, text, variables.origin(variable))
+    return found
+
+
+def mounted_jaas_files(environment: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the places where Bitnami's image looks for a JAAS file."""
+    return (*_in_mounted_directory(environment, "kafka_jaas.conf"), *JAAS_FILES)
+
+
+def jaas_sections(environment: Mapping[str, str]) -> dict[str, list[jaas.JaasEntry]]:
+    """Read the JAAS file that the JVM's options name, or else the one mounted for Bitnami."""
+    found = java_properties(environment)
+    system_properties = {name: each.value for name, each in found.items()}
+    path = system_properties.get(_JAAS_PROPERTY)
+    origin = found[_JAAS_PROPERTY].origin if path else "mounted for Bitnami's image"
+    path = path or next(filter(has_file, mounted_jaas_files(environment)), None)
     if path is None:
         return {}
     path = re.sub(r"^file:(//(?=/))?", "", jaas.expand(path, system_properties))
     try:
-        return jaas.parse_file(_read_text(path, origin), system_properties)
+        return jaas.parse_file(read_text(path, origin), system_properties)
     except jaas.JaasError as error:
         raise ConfigError(_JAAS, f"Cannot parse the JAAS file {path}: {error} ({origin})") from None
 
@@ -486,8 +531,8 @@ def _bitnami_entries(environment: Mapping[str, str], inter_broker: bool) -> list
     Unlike that image, Kavka does not fall back to well-known default passwords.
     """
     passwords = _client_passwords(environment)
-    # As in that image, a secret that is missing or unreadable does not stop the broker.
-    if passwords is None and not any(f"{each}_FILE" in environment for each in _CLIENT_LISTS):
+    has_unreadable_list = any(environment.get(f"{each}_FILE") for each in _CLIENT_LISTS)
+    if passwords is None and not has_unreadable_list:  # that file is the error to report
         raise ConfigError(_JAAS, _UNEVEN_LISTS)
     accounts = {f"user_{user}": password for user, password in (passwords or {}).items()}
     entries = []
@@ -506,7 +551,12 @@ def _client_passwords(environment: Mapping[str, str]) -> dict[str, str] | None:
     users, passwords = (
         re.findall(r"[^,;\s]+", environment.get(each, "")) for each in _CLIENT_LISTS
     )
-    names_users = bool(users) or "KAFKA_CLIENT_USERS_FILE" in environment
-    if passwords and not names_users:
+    if passwords and not users:
         users = [_DEFAULT_USER]
-    return dict(zip(users, passwords, strict=True)) if len(users) == len(passwords) else None
+    if len(users) != len(passwords):
+        return None
+    accounts = dict(zip(users, passwords, strict=True))
+    for prefix in ("KAFKA_BROKER_", "KAFKA_CLIENT_"):  # the single user of earlier releases
+        if password := environment.get(f"{prefix}PASSWORD"):
+            accounts.setdefault(environment.get(f"{prefix}USER") or _DEFAULT_USER, password)
+    return accounts

@@ -11,7 +11,7 @@ from kavka.config.security_table import MECHANISMS
 
 _REAUTHENTICATION: Final = "connections.max.reauth.ms"
 _ACCESS_SETTINGS: Final = ("allowed.principals", "source.allow", "source.deny")
-_CONNECTION_SETTINGS: Final = (
+CONNECTION_SETTINGS: Final = (
     "max.connection.creation.rate",
     "max.connections",
     "socket.receive.buffer.bytes",
@@ -28,7 +28,7 @@ _SASL_SETTINGS: Final = (
     *(n for n in BROKER_OPTIONS if n.startswith("sasl.") and n not in _BROKER_WIDE_SASL_SETTINGS),
 )
 PER_LISTENER: Final = frozenset(
-    (*_ACCESS_SETTINGS, *_CONNECTION_SETTINGS, *_TLS_SETTINGS, *_SASL_SETTINGS)
+    (*_ACCESS_SETTINGS, *CONNECTION_SETTINGS, *_TLS_SETTINGS, *_SASL_SETTINGS)
 )
 """Settings that the broker looks up under a listener's prefix."""
 

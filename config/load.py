@@ -5,12 +5,13 @@ the variables of Kafka's container images (if enabled), ``KAVKA_CFG_*`` variable
 One file of those images ranks above their variables; see ``image_files``.
 
 Every setting is applied, rejected or named in a warning. As in Kafka, an unknown name does not
-prevent startup. All invalid values are reported together, each with its origin.
+prevent startup, unless ``image_security`` objects. All invalid values are reported together, each
+with its origin.
 """
 
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.config import notices
@@ -74,7 +75,7 @@ def read(
     ``kafka_env``, or ``KAVKA_KAFKA_ENV=true`` in ``environment``, enables the variables and files
     of Kafka's container images. Raises ConfigError with one line for each problem.
     """
-    return read_for_start(path, environment, assignments, kafka_env=kafka_env)[0]
+    return _read(path, environment, assignments, kafka_env=kafka_env, is_for_start=False)[0]
 
 
 def read_for_start(
@@ -83,20 +84,30 @@ def read_for_start(
     assignments: Iterable[str],
     *,
     kafka_env: bool,
-    check: Callable[[BrokerConfig], None] = lambda _: None,
 ) -> tuple[LoadedConfig, ContainerFile]:
     """Return the result of :func:`read`, and what a starting broker must know of its file.
 
-    ``check`` raises ConfigError if a broker could not start with a valid configuration. It helps to
-    choose the settings to apply from a file that was written for one of Kafka's images.
+    It also raises ConfigError if a container would serve without a security setting that it was
+    given. A tool in the container is spared that, because it does not know the broker's arguments.
     """
+    return _read(path, environment, assignments, kafka_env=kafka_env, is_for_start=True)
+
+
+def _read(
+    path: str | os.PathLike[str] | None,
+    environment: Mapping[str, str] | None,
+    assignments: Iterable[str],
+    *,
+    kafka_env: bool,
+    is_for_start: bool,
+) -> tuple[LoadedConfig, ContainerFile]:
     from kavka.config import images, variables  # embedded brokers need neither
 
     environment = environment or {}
     own = [*variables.settings(environment), *map(_from_assignment, assignments)]
     given = None if path is None else os.fspath(path)
     if kafka_env or variables.kafka_env_enabled(environment):
-        return _read_as_image(given, environment, own, check)
+        return _read_as_image(given, environment, own, is_for_start=is_for_start)
     from_file = [] if given is None else read_settings(given, _ADVICE)
     image = images.disabled(environment)
     loaded = _assemble([*from_file, *own], image, environment, has_file=given is not None)
@@ -104,15 +115,13 @@ def read_for_start(
 
 
 def _read_as_image(
-    given: str | None,
-    environment: Mapping[str, str],
-    own: Sequence[Setting],
-    check: Callable[[BrokerConfig], None],
+    given: str | None, environment: Mapping[str, str], own: Sequence[Setting], *, is_for_start: bool
 ) -> tuple[LoadedConfig, ContainerFile]:
     """Build a configuration with the variables and the files of Kafka's images."""
-    from kavka.config import file_adoption, image_files, images
+    from kavka.config import file_adoption, image_files, image_security, image_variables, images
 
-    environment, warnings = images.with_secrets(environment)
+    environment, unreadable = images.with_secrets(environment)
+    warnings = [f"WARNING: {each} is NOT applied: {why}" for each, why in unreadable.items()]
     image = images.read(environment)
     path, found = given, None
     if path is None and image.is_broker:
@@ -122,29 +131,31 @@ def _read_as_image(
     if found is not None and found.overrides_variables:
         sources = file_adoption.Sources(image.settings, own)
 
-    def assemble(from_file: Sequence[Setting]) -> LoadedConfig:
-        settings = [*sources.weaker, *from_file, *sources.stronger]
-        return _assemble(settings, image, environment, has_file=path is not None)
-
     from_file: Sequence[Setting]
+    recorded = None
     if found is None:
         from_file = [] if path is None else read_settings(path, _ADVICE)
     else:
         path = found.path
-        from_file, left_out = file_adoption.adopt(
-            found, sources, environment, lambda settings: check(assemble(settings).config)
-        )
-        warnings += left_out
-    loaded = assemble(from_file)
+        adoption = file_adoption.adopt(found, sources, environment)
+        from_file, recorded = adoption.settings, adoption.recorded
+        warnings += adoption.warnings
+    settings = [*sources.weaker, *from_file, *sources.stronger]
+    loaded = _assemble(settings, image, environment, has_file=path is not None)
+    if is_for_start and image.is_broker:
+        unapplied = [
+            *image_security.misspelled(settings),
+            *image_files.unapplied(environment, path),
+            *image_variables.unapplied(loaded.config, environment, image.settings, unreadable),
+        ]
+        if given is not None or path == images.BITNAMI_FILE:  # Kafka would ignore the variables
+            unapplied += image_security.overridden(from_file, image.settings)
+        image_security.require(loaded.config, unapplied, {each.key for each in own})
     warnings += image_files.unread_settings(environment, path)
     warnings += image_files.unsupported(environment)
     loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))
-    # An unknown name can be a password that has slipped to a line of its own.
-    names = {each.key for each in from_file if images.is_broker_setting(each)}
-    return loaded, ContainerFile(
-        notes=() if path is None else notices.file_in_use(path, from_file, sources.stronger),
-        adopted=None if found is None else tuple(sorted(names)),
-    )
+    notes = () if path is None else notices.file_in_use(path, from_file, sources.stronger)
+    return loaded, ContainerFile(notes, recorded)
 
 
 def _assemble(

@@ -4,6 +4,8 @@ If a failed volume passed for an empty one, the broker could start without its a
 move to another data directory for good.
 """
 
+import os
+
 from kavka.config.option import ConfigError
 from kavka.runtime import paths
 
@@ -11,7 +13,7 @@ from kavka.runtime import paths
 def has_file(path: str) -> bool:
     """Return whether a file exists. Raises ConfigError if an I/O error hides the answer.
 
-    A directory that this user cannot enter is not meant for this broker, and counts as empty.
+    A directory that this user cannot enter counts as empty. :func:`may_exist` tells them apart.
     """
     try:
         return paths.is_file(path)
@@ -19,3 +21,17 @@ def has_file(path: str) -> bool:
         return False
     except OSError as error:
         raise ConfigError("", f"Cannot read {path}: {error.strerror}") from None
+
+
+def may_exist(path: str) -> bool:
+    """Return False only if there is certainly nothing at ``path``.
+
+    A mount whose source is mistyped leaves a directory there, and a link may lead nowhere.
+    """
+    try:
+        os.lstat(path)
+    except FileNotFoundError, NotADirectoryError:
+        return False
+    except OSError:
+        return True
+    return True

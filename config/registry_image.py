@@ -21,6 +21,10 @@ _STORE_PREFIX: Final = "SCHEMA_REGISTRY_KAFKASTORE_"
 _LISTENERS: Final = "SCHEMA_REGISTRY_LISTENERS"
 _HOST_NAME: Final = "SCHEMA_REGISTRY_HOST_NAME"
 _AUTHENTICATION: Final = "SCHEMA_REGISTRY_AUTHENTICATION_METHOD"
+_SECURITY_PLUGINS: Final = (
+    "SCHEMA_REGISTRY_CONFLUENT_SCHEMA_REGISTRY_AUTHORIZER_CLASS",
+    "SCHEMA_REGISTRY_REST_SERVLET_INITIALIZOR_CLASSES",
+)
 _LISTENER: Final = re.compile(r"http://([^,/]*:\d+)/?")
 _ORIGIN: Final = "default of a container that replaces a schema registry"
 
@@ -37,6 +41,8 @@ def read(environment: Mapping[str, str]) -> tuple[tuple[Setting, ...], tuple[str
         raise _needs_broker(_LISTENERS, "one http:// address")
     if environment.get(_AUTHENTICATION, "NONE").upper() not in ("NONE", ""):
         raise _needs_broker(_AUTHENTICATION, "NONE")
+    if plugin := next(filter(environment.get, _SECURITY_PLUGINS), None):
+        raise _needs_broker(plugin, "empty")
     hosts = (SERVICE_NAMES, "schema-registry", environment.get(_HOST_NAME))
     values = {
         "listeners": "PLAINTEXT://127.0.0.1:0",

@@ -1,68 +1,18 @@
 """The settings files, secrets and volumes that were meant for Kafka's images."""
 
-import gc
 import os
-import socket
 from pathlib import Path
 
 import pytest
 
-from kavka.cli.commands import serve
-from kavka.cli.machine.rehearsal import rehearse
-from kavka.cli.main import execute
-from kavka.config import file_adoption, image_files, images, jaas, load, volumes
+from kavka.config import file_adoption, images, jaas, load
 from kavka.config.option import ConfigError
-from kavka.storage.directories import meta
-from tests.support.broker_process import free_port
-from tests.support.image import image_environment, move_image_files
+from tests.support.image import Container
 from tests.support.unreadable import make_unreadable
 
 AUTHORIZER = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
 FOREVER = "log.retention.hours=-1"
 ZOOKEEPER = {"KAFKA_ZOOKEEPER_CONNECT": "zk:2181"}
-
-
-class Container:
-    """The image's paths under a directory."""
-
-    def __init__(self, root, monkeypatch):
-        self.root = root
-        self.own = root / "own"
-        self.base, self.appended = root / "base.properties", root / "kafka.properties"
-        self.listener = f"PLAINTEXT://127.0.0.1:{free_port()}"
-        move_image_files(monkeypatch, root)
-        monkeypatch.setattr(images, "MOUNTED_FILES", (str(root / "shared.properties"),))
-        monkeypatch.setattr(images, "CERTS_DIRS", (str(root),))
-        monkeypatch.setattr(volumes, "MOUNT_TABLE", str(root / "mountinfo"))
-        monkeypatch.setattr(volumes, "DATA_DIRECTORIES", {"/kafka": str(root / "kafka-logs")})
-
-    def mount(self, point, kind="ext4"):
-        with (self.root / "mountinfo").open("a") as file:
-            file.write(f"1 2 3:4 /a {point} rw,relatime - {kind} /dev/vda rw\n")
-
-    def add_data(self, directory=None, files=(meta.BOOT, volumes.STORE_FILE)):
-        directory = directory or self.own
-        directory.mkdir()
-        (directory / meta.META_PROPERTIES).write_text("version=0\nbroker.id=1\n")
-        for name in files:
-            (directory / name).touch()
-
-    def environment(self):
-        return {
-            **image_environment(),
-            "KAVKA_DEFAULT_LOG_DIRS": str(self.own),
-            "KAVKA_DEFAULT_LISTENERS": self.listener,
-        }
-
-    def start(self, *lines, file=None, **variables):
-        """Load the settings as ``kavka serve`` does. Return them, and keep the messages."""
-        if lines:
-            (file or self.base).write_text("\n".join(lines))
-        environment = {**self.environment(), **variables}
-        loaded, used = load.read_for_start(None, environment, (), kafka_env=False, check=rehearse)
-        self.log = "\n".join((*used.notes, *loaded.warnings))
-        self.adopted = used.adopted
-        return loaded.config
 
 
 @pytest.fixture
@@ -85,13 +35,6 @@ def test_a_key_store_on_a_failed_volume_stops_the_start(container, monkeypatch):
         container.start()
 
 
-def test_a_failed_volume_with_an_unused_file_does_not_stop_the_start(container, monkeypatch):
-    make_unreadable(container.root / "unread.properties", monkeypatch)
-    make_unreadable(container.base, monkeypatch)
-    config = container.start(AUTHORIZER, file=container.root / "shared.properties")
-    assert config.value("authorizer.class.name")
-
-
 def test_a_failed_volume_does_not_move_the_broker_to_the_files_directory(container, monkeypatch):
     container.add_data()
     container.mount(container.root / "other")
@@ -110,30 +53,8 @@ def test_a_failed_disk_of_two_does_not_stop_the_start(container, monkeypatch):
     )
     assert config.value("authorizer.class.name")
     assert config.embedded
-    file_adoption.record(config.log_dirs, container.adopted)
-    assert "authorizer" in (other / file_adoption.RECORD_FILE).read_text()
-
-
-@pytest.mark.parametrize("mistake", [f"{AUTHORIZER}s", r"a=\u1"])
-def test_a_setting_that_may_have_applied_is_not_left_out(container, monkeypatch, mistake):
-    container.add_data()
-    container.start(AUTHORIZER)
-    file_adoption.record([str(container.own)], container.adopted)
-    make_unreadable(container.own / file_adoption.RECORD_FILE, monkeypatch)
-    with pytest.raises(ConfigError):
-        container.start(mistake)
-
-
-def test_a_parent_that_hides_a_settings_file_is_named(container, monkeypatch):
-    def access(path, mode):
-        is_below = private in Path(path).parents
-        return not is_below and not (Path(path) == private and mode == os.X_OK)
-
-    private = container.root / "private"
-    monkeypatch.setattr(images, "MOUNTED_FILES", (str(private / "config/server.properties"),))
-    monkeypatch.setattr(os, "access", access)  # root can enter any directory
-    warnings = image_files.unread_settings(container.environment(), None)
-    assert f"cannot enter {private}, so a settings file" in "".join(warnings)
+    file_adoption.record(config.log_dirs, ["broker.id"])
+    assert "broker.id" in (other / file_adoption.RECORD_FILE).read_text()
 
 
 def test_variables_override_the_base_file(container):
@@ -171,10 +92,8 @@ def test_whatever_is_not_read_or_run_is_named(container):
     for name in ("shared.properties", *names):
         (container.root / name).touch()
     variables = {"CUSTOM_INIT_SCRIPT": "true", "JMX_PORT": "1", "LOG4J_LOGGER_KAFKA": "WARN"}
-    config = container.start(
-        AUTHORIZER, KAFKA_MOUNTED_CONF_DIR=f"{container.root}/other", **variables
-    )
-    assert not config.value("authorizer.class.name")
+    config = container.start(FOREVER, KAFKA_MOUNTED_CONF_DIR=f"{container.root}/other", **variables)
+    assert config.retention_ms != -1
     assert f"Reading the settings in {container.root}/shared.properties" in container.log
     assert f"WARNING: {container.base} is NOT read" in container.log
     assert [name for name in (*names, *variables) if name not in container.log] == []
@@ -222,122 +141,33 @@ def test_a_start_without_the_file_does_not_hide_its_data(container):
     assert f"does NOT serve the records in {container.own}" in container.log
 
 
-IMPOSSIBLE = [
-    ["authorizer.class.name=com.example.Ldap"],
-    ["num.partitions=many", "remote.log.storage.system.enable=true"],
-    ["process.roles=broker", "controller.quorum.voters=1@a:1,2@b:1"],
-    ["listeners=SSL://127.0.0.1:0", "ssl.keystore.location=/missing.jks"],
-    ["listeners=SASL_PLAINTEXT://127.0.0.1:0", "sasl.jaas.config=nonsense"],
-    ["listener.security.protocol.map=PLAINTEXT:KERBEROS", "listeners=PLAINTEXT://127.0.0.1:0"],
-    ["management.listener=192.0.2.7:9999"],  # an address of the container's host
-    ["schema.registry.listener=192.0.2.7:8081"],
-    ["log.encryption.enable=true"],
-    ["log.encryption.key.location=/missing.key", "log.encryption.enable=true"],
-    ["log.encryption.key.command=missing-vault read key"],
+@pytest.mark.parametrize("has_data", [False, True])
+@pytest.mark.parametrize(
+    "line",
     [
-        "sasl.oauthbearer.jwks.endpoint.url=file:///missing.json",
-        "sasl.enabled.mechanisms=OAUTHBEARER",
-        "listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        "authorizer.class.name=com.example.Ldap",
+        "listener.security.protocol.map=PLAINTEXT:KERBEROS",
+        "log.retention.hours=forever",
+        r"a=\u1",
     ],
-]
-
-
-@pytest.mark.parametrize("lines", IMPOSSIBLE, ids=lambda lines: lines[0])
-def test_an_impossible_setting_stops_only_a_container_without_data(container, lines):
+)
+def test_an_invalid_setting_stops_the_start(container, line, has_data):
+    if has_data:
+        container.add_data()
     with pytest.raises(ConfigError, match=str(container.base)):
-        container.start(FOREVER, *lines)
+        container.start(FOREVER, line)
+
+
+def test_only_what_concerns_the_data_is_recorded(container):
+    container.start(FOREVER, "node.id=1", "ssl.key.password=", "hunter2")
+    assert container.adopted == ("broker.id",)
+
+
+def test_an_id_that_has_applied_is_never_left_out(container):
     container.add_data()
-    config = container.start()
-    assert config.retention_ms == -1
-    assert "PLAINTEXT://127.0.0.1:0" not in map(str, config.listeners)
-    assert "are NOT applied, so clients that they would bar are admitted" in container.log
-    settings = dict(line.split("=", 1) for line in lines)
-    left_out = [name for name, value in settings.items() if config.static.get(name) != value]
-    assert left_out and all(name in container.log for name in left_out)
-
-
-def test_a_listener_that_cannot_be_bound_is_left_out(container):
-    container.add_data()
-    with socket.create_server(("127.0.0.1", 0)) as taken:
-        config = container.start(f"listeners=PLAINTEXT://127.0.0.1:{taken.getsockname()[1]}")
-    assert [str(each) for each in config.listeners] == [container.listener]
-
-
-def test_working_keys_apply_and_their_command_is_not_run(container):
-    container.add_data()
-    key, trace = container.root / "key", container.root / "trace"
-    key.write_text("ab" * 32)
-    for source in (f"location={key}", f"command=touch {trace}"):
-        config = container.start(f"log.encryption.key.{source}", "log.encryption.enable=true")
-        assert config.value("log.encryption.enable") and "NOT applied" not in container.log
-    assert not trace.exists()
-
-
-def test_encryption_applies_if_a_dynamic_config_has_supplied_the_key(container):
-    container.add_data()
-    (container.own / meta.META_PROPERTIES).write_text("version=2\nbroker.id=1\nencryption.keys=ab")
-    assert container.start("log.encryption.enable=true").value("log.encryption.enable")
-
-
-def test_the_port_option_does_not_stop_a_container_with_data(container, monkeypatch):
-    started = []
-    monkeypatch.setattr(serve, "_serve_machine", lambda config, *_: started.append(config) or 0)
-    monkeypatch.setattr(gc, "disable", lambda: None)
-    for name, value in container.environment().items():
-        monkeypatch.setenv(name, value)
-    container.base.write_text(f"{FOREVER}\nlisteners={container.listener}")
-    port = free_port()
-    line = ["serve", "--port", str(port)]
-    assert execute(line) != 0
-    container.add_data()
-    assert execute(line) == 0
-    (config,) = started
-    assert ([each.port for each in config.listeners], config.retention_ms) == ([port], -1)
-
-
-def test_an_error_that_names_no_setting_of_the_file_spares_the_others(container):
-    container.add_data()
-    sasl = container.listener.replace("PLAINTEXT", "SASL_PLAINTEXT")
-    mechanisms = "sasl.enabled.mechanisms=PLAIN,OAUTHBEARER"  # the error names the missing JWKS
-    advertised = "advertised.listeners=SASL_PLAINTEXT://kafka:1"
-    lines = (FOREVER, mechanisms, AUTHORIZER, advertised, mechanisms)
-    config = container.start(*lines, KAFKA_LISTENERS=sasl)
-    assert config.retention_ms == -1 and config.value("authorizer.class.name")
-    assert config.advertised_listeners[0].host == "kafka"
-    assert "\n  sasl.enabled.mechanisms" in container.log
-
-
-def test_a_stray_secret_is_not_recorded(container):
-    container.start(FOREVER, "process.roles=broker,controller", "ssl.key.password=", "hunter2")
-    assert container.adopted == ("log.retention.hours", "process.roles", "ssl.key.password")
-
-
-def test_kafkas_data_does_not_excuse_an_impossible_setting(container):
-    container.add_data(files=())
-    with pytest.raises(ConfigError, match=r"com\.example\.Ldap"):
-        container.start(*IMPOSSIBLE[0])
-
-
-@pytest.mark.parametrize("mistake", ["authorizer.class.name=Acl", "log.retention.hours=", r"\u1"])
-def test_a_setting_that_has_applied_is_never_left_out(container, mistake):
-    container.add_data()
-    container.start(AUTHORIZER, FOREVER, "num.partitions=many")
+    container.start("broker.id=1")
     file_adoption.record([str(container.own)], container.adopted)
-    assert container.start().value("authorizer.class.name")
-    with pytest.raises(ConfigError, match=str(container.base)):
-        container.start(AUTHORIZER, FOREVER, mistake)
-
-
-def test_a_malformed_file_does_not_stop_a_container_with_data(container):
-    container.add_data()
-    container.start(AUTHORIZER, r"a=\u1")
-    assert "clients that they would bar are admitted" in container.log
-
-
-def test_a_mistake_in_a_variable_is_not_blamed_on_the_file(container):
-    container.add_data()
-    with pytest.raises(ConfigError, match="KAFKA_NUM_PARTITIONS"):
-        container.start(FOREVER, KAFKA_NUM_PARTITIONS="many")
+    assert container.start("broker.id=2").broker_id == 2  # the broker then refuses the data
 
 
 def test_the_file_does_not_change_whose_data_it_is(container):
@@ -346,6 +176,7 @@ def test_the_file_does_not_change_whose_data_it_is(container):
     container.add_data()
     config = container.start()
     assert (config.broker_id, config.embedded) == (1, True)
+    assert f"broker.id ({container.base}, line 1) is NOT applied" in container.log
     config = container.start("zookeeper.connect=other:1", file=container.appended, **ZOOKEEPER)
     assert config.value("zookeeper.connect") == "zk:2181"
 
@@ -384,10 +215,6 @@ def test_bitnamis_secrets_are_read_from_files(container):
     config = container.start(**sasl, **file, KAFKA_CLIENT_USERS="a", KAFKA_CLIENT_PASSWORDS="old")
     assert plain_users(config) == {"a": "first"}
     assert "FILE" not in container.log
-
-    secret.unlink()
-    assert plain_users(container.start(**sasl, **file, KAFKA_CLIENT_USERS="a")) == {}
-    assert f"KAFKA_CLIENT_PASSWORDS_FILE is NOT applied: Cannot read {secret}" in container.log
 
 
 def test_the_trust_store_variable_stays_a_path(container):

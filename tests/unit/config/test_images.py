@@ -322,7 +322,11 @@ def test_a_registry_container_serves_only_the_registry(in_image):
     assert [each.host for each in loaded.config.listeners] == ["127.0.0.1"]
     assert "not in Kafka" in loaded.warnings[0]
     assert not in_image(SCHEMA_REGISTRY_URL="http://a").config.value("schema.registry.listener")
-    for unsafe in ({"LISTENERS": "https://:8081"}, {"AUTHENTICATION_METHOD": "BASIC"}):
+    for unsafe in (
+        {"LISTENERS": "https://:8081"},
+        {"AUTHENTICATION_METHOD": "BASIC"},
+        {"REST_SERVLET_INITIALIZOR_CLASSES": "com.example.BearerTokens"},
+    ):
         with pytest.raises(ConfigError, match="For TLS or authentication"):
             in_image(**store, **{f"SCHEMA_REGISTRY_{k}": v for k, v in unsafe.items()})
 
