@@ -194,7 +194,7 @@ def _positions(config: BrokerConfig, key: str, values: Mapping[str, str]) -> lis
     if base_name(key) == _CLIENT_AUTH:
         return [_client_auth(config, key.removeprefix(LISTENER_PREFIX).partition(".")[0])]
     if key != _CLIENT_AUTH:
-        return [str(config.value(key) or False).lower()]
+        return [str(config.value(key) or False).strip().lower()]
     listeners = (each.name.lower() for each in config.listeners if each.protocol == "SSL")
     return [
         _client_auth(config, each)
