@@ -148,7 +148,9 @@ def _read_as_image(
             *image_files.unapplied(environment, path),
             *image_variables.unapplied(loaded.config, environment, image.settings, unreadable),
         ]
-        if given is not None or path == images.BITNAMI_FILE:  # Kafka would ignore the variables
+        may_win_in_kafka = path in (given, images.BITNAMI_FILE, image_files.APPENDED_FILE)
+        wins_here = found is not None and found.overrides_variables
+        if may_win_in_kafka and not wins_here:
             unapplied += image_security.overridden(from_file, image.settings)
         image_security.require(loaded.config, unapplied, {each.key for each in own})
     warnings += image_files.unread_settings(environment, path)

@@ -161,6 +161,14 @@ def test_a_variable_opens_a_file_only_where_kafkas_image_lets_it(container, text
     container.start(**variables)
 
 
+def test_a_variable_does_not_open_confluents_mounted_file(container):
+    config = container.start("listeners=SSL://:9092", file=container.appended, **OPEN)
+    assert config.listeners[0].protocol == "SSL"
+    container.mount(container.appended)
+    with refused(f"listeners ({container.appended}, line 1)", *OPEN):
+        container.start(**OPEN)
+
+
 def test_a_variable_can_still_complete_bitnamis_file(container):
     lines = ("listeners=SSL://:1", "ssl.key.password=changeme", "ssl.client.auth=none")
     variables = {"KAFKA_CFG_LISTENERS": "SSL://:2", "KAFKA_CFG_SSL_KEY_PASSWORD": "real"}
