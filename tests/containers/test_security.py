@@ -47,4 +47,5 @@ def test_a_file_that_is_not_read_stops_the_start_only_for_a_protection(file):
 
 def test_a_directory_that_may_hide_a_file_stops_the_start(file):
     file.parent.chmod(0o700)
-    assert f"{BASE_FILE}: Permission denied" in refusal(f"--volume={file.parent}:/opt/kafka/config")
+    output = refusal(f"--volume={file.parent}:/opt/kafka/config")
+    assert "/opt/kafka/config may hide a settings file. It belongs to user 0" in output
