@@ -10,7 +10,15 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-from kavka.config import jaas, kafka_defaults, kafka_table, properties, registry_image, variables
+from kavka.config import (
+    jaas,
+    kafka_defaults,
+    kafka_table,
+    properties,
+    registry_image,
+    text_files,
+    variables,
+)
 from kavka.config.broker import BrokerConfig
 from kavka.config.broker_table import LOG_LEVELS
 from kavka.config.listeners import entries_by_name
@@ -322,11 +330,16 @@ def _setting(variable: str, value: str) -> Setting:
 def read_text(path: str, origin: str) -> str:
     """Return the text of a file that ``origin`` names. Raises ConfigError."""
     try:
-        with open(path, "rb") as file:
-            return properties.decode(file.read())
-    except OSError as error:
-        raise ConfigError("", f"Cannot read {path}: {error.strerror} ({origin})") from None
-    except properties.PropertiesError as error:
+        return text_files.read_text(path)
+    except text_files.TextError as error:
+        raise ConfigError("", f"Cannot read {path}: {error} ({origin})") from None
+
+
+def read_ascii_part(path: str, origin: str) -> str:
+    """Like :func:`read_text`, for a script or a PEM file, whose comments can have any encoding."""
+    try:
+        return properties.decode(text_files.read_bytes(path))
+    except (text_files.TextError, properties.PropertiesError) as error:
         raise ConfigError("", f"Cannot read {path}: {error} ({origin})") from None
 
 
@@ -368,8 +381,8 @@ def _bitnami_tls(environment: Mapping[str, str]) -> list[Setting]:
     }
     if pem:
         key = os.path.join(directory, "kafka.keystore.key")
-        values["ssl.keystore.key"] = read_text(key, origin)
-        values["ssl.keystore.certificate.chain"] = read_text(key_store, origin)
+        values["ssl.keystore.key"] = read_ascii_part(key, origin)
+        values["ssl.keystore.certificate.chain"] = read_ascii_part(key_store, origin)
     else:
         values["ssl.keystore.location"] = key_store
     if password := environment.get("KAFKA_CERTIFICATE_PASSWORD"):

@@ -227,7 +227,7 @@ def test_kafka_python_is_told_at_once_and_can_abort(site):
         transact(b"rejected")
     producer.abort_transaction()
     site.free()
-    with pytest.raises(kafka.errors.KafkaError, match="ProducerFenced|BUMPING_PRODUCER_EPOCH"):
+    with pytest.raises(kafka.errors.KafkaError, match=r"ProducerFenced|BUMPING_PRODUCER_EPOCH"):
         transact(b"skips the rejected sequence")
     producer.close()
     producer = kafka.KafkaProducer(bootstrap_servers=site.bootstrap, transactional_id="t")

@@ -347,3 +347,12 @@ def test_the_jaas_file_is_found_as_by_java(in_image, tmp_path, variables):
     listeners = "listeners=SASL_PLAINTEXT://:1\ninter.broker.listener.name=SASL_PLAINTEXT"
     config = in_image(listeners, **variables).config
     assert jaas.parse_one(config.value(PLAIN_JAAS)).users == {"a": "s3"}
+
+
+@pytest.mark.parametrize("encoding", ["latin-1", "utf-16"])
+def test_a_secret_that_is_not_utf8_is_not_guessed(tmp_path, encoding):
+    path = tmp_path / "password"
+    path.write_text("größe", encoding)
+    environment, errors = images.with_secrets({"KAFKA_CERTIFICATE_PASSWORD_FILE": str(path)})
+    assert "KAFKA_CERTIFICATE_PASSWORD" not in environment
+    assert "save the file as UTF-8" in errors["KAFKA_CERTIFICATE_PASSWORD_FILE"]
