@@ -37,8 +37,9 @@ def test_a_listener_without_sasl_is_refused_in_the_file_and_at_runtime(name, val
 
 @pytest.mark.parametrize("profile", ["managed", "strict"])
 @pytest.mark.parametrize("prefix", ["", "listener.name.internal_sasl_ssl."])
-def test_a_key_store_implies_the_setting(profile, prefix):
-    config = load(None, {}, [f"profile={profile}", f"{prefix}ssl.keystore.location=/keys"])
+@pytest.mark.parametrize("store", ["ssl.keystore.location=/keys", "ssl.keystore.key=PEM text"])
+def test_a_key_store_implies_the_setting(profile, prefix, store):
+    config = load(None, {}, [f"profile={profile}", f"{prefix}{store}"])
     protocols = {each.port: each.protocol for each in config.listeners}
     assert protocols == dict.fromkeys((9091, 9093, 9011), "SASL_SSL")
     config.set_dynamic_broker({"listeners": "REPLICATION://h:9091,INTERNAL_PLAIN://h:9092"})
