@@ -46,6 +46,12 @@ def test_a_rejected_credential_keeps_the_other(broker: BrokerProcess, other_chan
     assert "carol: SCRAM-SHA-256 (4096)\n" in kavka(broker, "users list").stdout
 
 
+def test_no_credential_is_added_if_the_deleted_one_is_missing(broker: BrokerProcess) -> None:
+    changes = "--delete-config SCRAM-SHA-256 --add-config SCRAM-SHA-512=[password=new]"
+    assert "does not exist" in kavka(broker, f"configs alter --user dora {changes}").stderr
+    assert "dora" not in kavka(broker, "users list").stdout
+
+
 def test_acls_that_were_added_are_named(broker: BrokerProcess, topic: str) -> None:
     done = kavka(broker, f"acls add --allow-principal User:bob --consumer -t {topic} -g a/b")
     assert done.returncode == 1

@@ -154,6 +154,24 @@ def test_a_password_change_says_that_it_leaves_sessions_open(tmp_path: Path) -> 
         assert client.call(MetadataRequest(topics=[]), MetadataResponse, 1).brokers
 
 
+@pytest.mark.parametrize("added", ["SCRAM-SHA-256", "SCRAM-SHA-512"])
+def test_replacing_the_only_credential_is_no_deletion(tmp_path: Path, added: str) -> None:
+    given, port = settings()
+    with running_broker(tmp_path / "data", given) as broker:
+        for user in ("bob", "eve"):
+            kavka(broker, f"configs alter --user {user} --add-config SCRAM-SHA-256=[password=old]")
+        with WireClient(port) as bob, WireClient(port) as eve:
+            authenticate(bob, "bob", "old")
+            authenticate(eve, "eve", "old")
+            changes = f"--delete-config SCRAM-SHA-256 --add-config {added}=[password=new]"
+            kavka(broker, f"configs alter --user bob {changes}").check_returncode()
+            kavka(broker, "users delete eve").check_returncode()
+            assert eve.receive_frame() == b""  # Bob's connection would have closed earlier
+            assert bob.call(MetadataRequest(topics=[]), MetadataResponse, 1).brokers
+        assert kavka(broker, "users list").stdout == f"bob: {added} (4096)\n"
+        assert try_authenticate(port, "bob", "old") == "rejected"
+
+
 def test_a_password_change_closes_sessions(tmp_path: Path) -> None:
     given, port = settings(sasl_sessions_end_with_password="true")
     with running_broker(tmp_path / "data", given) as broker:
