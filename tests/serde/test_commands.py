@@ -94,6 +94,7 @@ def test_a_discovered_registry_gets_the_password_only_in_private(
         return respond
 
     monkeypatch.setattr(schema_registry, "registry_urls", registry_urls)
+    monkeypatch.setattr("kavka.cli.rest.registry_options.HttpTransport", fake_transport)
     monkeypatch.setattr(transport, "HttpTransport", fake_transport)
     file = secured.client_file(secured.ADMIN, tmp_path / "client.properties")
     unused = ("--bootstrap-server", f"127.0.0.1:{free_port()}")

@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from kavka.config.option import ConfigError
+from kavka.runtime.texts import tr
 from kavka.security.tls import der
 from kavka.security.tls.host_names import hosts_of, matches
 from kavka.security.tls.names import readable
@@ -58,7 +59,8 @@ def _parsing() -> Iterator[None]:
     try:
         yield
     except ValueError as error:
-        raise ConfigError("", f"A certificate is damaged ({error}): have it reissued") from None
+        message = tr("A certificate is damaged (%(error)s): have it reissued", error=error)
+        raise ConfigError("", message) from None
 
 
 def _kind_of_key(certificate: bytes) -> str:
