@@ -49,9 +49,10 @@ async def handle(
     if denied is not None:
         return InitProducerIdResponse(error_code=denied, producer_id=-1, producer_epoch=-1)
     if _would_drop_transaction(request, body):
-        result = ProducerResult(ErrorCode.PRODUCER_FENCED)
-    else:
-        result = await _init_producer_id(broker, body)
+        # Also in version 3, where INVALID_PRODUCER_EPOCH would make it ask again without its id.
+        fenced = ErrorCode.PRODUCER_FENCED
+        return InitProducerIdResponse(error_code=fenced, producer_id=-1, producer_epoch=-1)
+    result = await _init_producer_id(broker, body)
     return InitProducerIdResponse(
         error_code=fenced_code(result.error, request.version, _FIRST_WITH_FENCED),
         producer_id=result.identity.producer_id,
