@@ -222,18 +222,25 @@ def _protocol_pairs(
         yield from ((protocols[each.name], each.protocol) for each in config.listeners)
     elif name == LISTENERS:
         controllers = entries_by_name(values.get("controller.listener.names", "CONTROLLER"))
-        for listener, entry in entries_by_name(values[name]).items():
-            if listener in controllers:
-                continue
-            port = entry.rpartition(":")[2]
-            on_port = [each for each in config.listeners if str(each.port) == port]
-            for each in on_port or config.listeners:
-                yield protocols.get(listener, listener), each.protocol
+        by_port = {
+            entry.rpartition(":")[2]: protocols.get(listener, listener)
+            for listener, entry in entries_by_name(values[name]).items()
+            if listener not in controllers
+        }
+        for each in config.listeners:
+            asked = by_port.get(str(each.port)) or _easiest(by_port.values(), each.protocol)
+            yield asked, each.protocol
     else:
         wanted = values[name].upper()
         if name == _BROKERS_LISTENER:
             wanted = protocols.get(wanted, wanted)
         yield wanted, config.security_protocols[config.inter_broker_listener]
+
+
+def _easiest(protocols: Iterable[str], served: str) -> str:
+    """Return the one of ``protocols`` that asks for the least beyond ``served``."""
+    provided = _protections(served)
+    return min(protocols, key=lambda each: len(_protections(each) - provided), default=served)
 
 
 def _protections(protocol: str) -> set[str]:

@@ -63,6 +63,8 @@ _RENAMED: Final = {
     "KAFKA_TLS_CLIENT_AUTH": "ssl.client.auth",
     "KAFKA_CFG_TLS_CLIENT_AUTH": "ssl.client.auth",
 }
+_LATER_NAMES: Final = {"KAFKA_CFG_TLS_CLIENT_AUTH": "KAFKA_TLS_CLIENT_AUTH"}
+_ANY_CLIENT_AUTH: Final = r"KAFKA_(CFG_)?TLS_(.+_)?CLIENT_AUTH"
 _LISTENERS_CLIENT_AUTH: Final = r"KAFKA_TLS_(.+)_CLIENT_AUTH"
 # These variables name a file in SECRETS_DIR. The setting is its path or its content.
 _SECRET_PATHS: Final = {
@@ -224,7 +226,7 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
             continue
         if variable == "KAFKA_ZOOKEEPER_CONNECT" and is_embedded_zookeeper(value):
             continue
-        if not value and re.fullmatch(_LISTENERS_CLIENT_AUTH, variable):
+        if not value and re.fullmatch(_ANY_CLIENT_AUTH, variable):
             continue
         if variable == _ROOT_LOG_LEVEL and value.upper() in LOG_LEVELS.words:
             settings.append(Setting("log.level", value.upper(), variables.origin(variable)))
@@ -298,7 +300,13 @@ def _kafka_variables(environment: Mapping[str, str]) -> list[tuple[str, str]]:
         and not re.fullmatch(_SERVICE_LINK, variable)
         and not (variable.endswith("_PORT") and value.startswith(("tcp://", "udp://", "sctp://")))
     )
-    return sorted(found, key=lambda item: (item[0].startswith(_BITNAMI_PREFIX), item[0]))
+    return sorted(found, key=lambda item: _rank(item[0]))
+
+
+def _rank(variable: str) -> tuple[bool, str, bool]:
+    """Return a variable's sort key. An earlier name ranks just below the one that replaced it."""
+    name = _LATER_NAMES.get(variable, variable)
+    return name.startswith(_BITNAMI_PREFIX), name, name == variable
 
 
 def _setting_name(variable: str) -> str:

@@ -147,6 +147,7 @@ def test_a_failed_volume_may_hide_a_protection(container, monkeypatch):
     ("text", "variables"),
     [
         ("listeners=SASL_PLAINTEXT://:9092", {"KAFKA_CFG_LISTENERS": "PLAINTEXT://:9092"}),
+        ("listeners=SSL://:1", {"KAFKA_CFG_LISTENERS": "SSL://:1,PLAINTEXT://:2"}),
         (AUTHORIZER, {"KAFKA_CFG_AUTHORIZER_CLASS_NAME": ""}),
         ("ssl.client.auth=required\nlisteners=SSL://:1", {"KAFKA_TLS_CLIENT_AUTH": "none"}),
         ("ssl.client.auth=required\nlisteners=SSL://:1", {"KAFKA_TLS_SSL_CLIENT_AUTH": "none"}),
@@ -167,6 +168,11 @@ def test_a_variable_does_not_open_confluents_mounted_file(container):
     container.mount(container.appended)
     with refused(f"listeners ({container.appended}, line 1)", *OPEN):
         container.start(**OPEN)
+
+
+def test_a_variable_can_move_a_protected_listener_beside_an_open_one(container):
+    text, moved = "listeners=PLAINTEXT://:1,SSL://:2", "PLAINTEXT://:1,SSL://:3"
+    container.start(text, file=container.bitnami, KAFKA_CFG_LISTENERS=moved)
 
 
 def test_a_variable_can_still_complete_bitnamis_file(container):
@@ -247,6 +253,17 @@ def test_bitnamis_client_authentication_applies(container):
     assert not container.log
 
 
+@pytest.mark.parametrize("variable", ["KAFKA_TLS_CLIENT_AUTH", "KAFKA_CFG_SSL_CLIENT_AUTH"])
+@pytest.mark.parametrize("earlier", ["none", ""])
+def test_bitnamis_earlier_name_does_not_open_a_listener(container, variable, earlier):
+    config = container.start(**TLS, **{variable: "required"}, KAFKA_CFG_TLS_CLIENT_AUTH=earlier)
+    assert config.listener_value("SSL", "ssl.client.auth") == "required"
+
+
+def test_bitnamis_empty_client_authentication_counts_as_unset(container):
+    container.start(**TLS, KAFKA_CFG_TLS_CLIENT_AUTH="")
+
+
 def plain_users(config):
     return jaas.parse_one(
         config.listener_value("SASL_SSL", "sasl.jaas.config", "PLAIN") or f"{PLAIN} required;"
@@ -301,7 +318,24 @@ def test_a_script_that_would_add_a_protection_stops_the_start(container):
     container.start(AUTHORIZER)  # the container's command has called it
 
 
+@pytest.mark.parametrize(
+    "command", [rf'echo -e "\n{AUTHORIZER}"', 'echo authorizer.class.name="$CLASS"']
+)
+def test_a_scripts_protection_is_found_after_an_escape_or_in_quotes(container, command):
+    with refused("authorizer.class.name (CUSTOM_INIT_SCRIPT, line 1)"):
+        container.start(CUSTOM_INIT_SCRIPT=f"{command} >>server.properties")
+
+
+def test_a_scripts_search_pattern_is_no_setting(container):
+    container.start(CUSTOM_INIT_SCRIPT="sed -i '/authorizer.class.name=.*/d' server.properties")
+
+
 def test_a_refusal_shows_no_value(container):
     with pytest.raises(ConfigError) as caught:
         container.start("ssl.key.password=hunter2", file=container.unread, **TLS)
     assert "hunter2" not in caught.value.message
+
+
+def test_a_protection_that_bitnamis_shell_function_sets_stops_the_start(container):
+    with refused("authorizer.class.name (CUSTOM_INIT_SCRIPT, line 1)"):
+        container.start(CUSTOM_INIT_SCRIPT='kafka_server_conf_set "authorizer.class.name" "$CLASS"')
