@@ -64,7 +64,9 @@ def test_open_clients_go_on_after_every_procedure(site: str, tmp_path: Path) -> 
 
 
 # What docs/reference/operations.md#running-clients says may happen, as patterns of findings.
-_SEQUENCE_GAP = r"(librdkafka|aiokafka)-(idempotent|transactional) fails"
+_SEQUENCE_GAP = (
+    r"((librdkafka|aiokafka)-(idempotent|transactional)|kafka-python-transactional) fails"
+)
 _NO_EPOCHS = "aiokafka-classic skips"
 _ANY_PRODUCER = r".*-(idempotent|transactional) fails"
 _ANY_CONSUMER = r".*-(classic|consumer|share) (skips|hangs|fails)"
