@@ -3,6 +3,7 @@
 import faulthandler
 import gc
 import os
+import signal
 from collections import Counter
 from collections.abc import Iterator
 
@@ -90,6 +91,9 @@ def pytest_configure(config: pytest.Config) -> None:
     from tests.support import rsa_keys, scale
 
     config.stash[_TERMINAL] = os.dup(2)  # standard error, which is captured during a test
+    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+        # Under nohup, children would inherit that, and supervisors stop them with SIGHUP.
+        signal.signal(signal.SIGHUP, lambda *_: None)
     rsa.generate_private_key = rsa_keys.generate_private_key
     scale.is_long = config.getoption("--long")
     settings.register_profile(

@@ -13,6 +13,7 @@ from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.standing_problems import Kind
+from kavka.storage.directories.roster import ROSTER
 from tests.simulator.blackouts import client
 from tests.simulator.blackouts.applications import APPLICATIONS, Jobs, LostTail, Pipeline
 from tests.simulator.blackouts.cases import SHAPES, cases, prepared, run
@@ -418,10 +419,17 @@ def test_lowering_many_offsets_may_take_longer_than_the_commit_timeout(monkeypat
     assert site.run(application.committed("input")) == 100
 
 
+def show_store_on_first_disk(node, monkeypatch):
+    """Let a start find ``metadata.db``, which the simulator keeps outside the disks."""
+    node.fs.atomic_write("/data/metadata.db", b"")
+    monkeypatch.setattr("kavka.broker.startup.store_directories", lambda _: ["/data"])
+
+
 @pytest.mark.parametrize("disk", ["failed", "unmounted"])
 def test_the_offset_of_a_log_on_a_missing_disk_stays(monkeypatch, disk):
     site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
     node = site.nodes[1]
+    show_store_on_first_disk(node, monkeypatch)
     assert node.log(TopicPartition("input", 0)).directory == "/third/input-0"
     site.cut_power("coordinators")
     if disk == "unmounted":
@@ -439,9 +447,27 @@ def test_the_offset_of_a_log_on_a_missing_disk_stays(monkeypatch, disk):
     assert site.run(application.committed("input")) == 4
 
 
+def test_an_accepted_new_disk_reports_the_records_that_it_lacks(monkeypatch):
+    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
+    node = site.nodes[1]
+    show_store_on_first_disk(node, monkeypatch)
+    site.run(application.configure(TOPIC_RESOURCE, "input", SYNCED))
+    node.kill(power=False)
+    node.fs.rename("/third", "/elsewhere")
+    site.power_on()
+    assert site.run(application.committed("input")) == 4
+    node.fs.mkdir("/third")
+    node.fs.atomic_write("/third/meta.properties", node.fs.read_bytes("/data/meta.properties"))
+    restart(site)
+    assert site.run(application.committed("input")) == 4
+    assert "input-0 from offset 0" in dict(node.process.broker.problems)[Kind.RECORDS_LOST]
+
+
 def test_an_interrupted_start_does_not_forget_that_a_disk_is_missing():
     site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
     node = site.nodes[1]
+    for directory in ("/data", "/second"):  # as 1.0.0 left them, so the disk passes for new
+        node.fs.unlink(f"{directory}/{ROSTER}")
     site.run(application.configure(TOPIC_RESOURCE, "input", SYNCED))
     node.kill(power=False)
     node.fs.rename("/third", "/elsewhere")
