@@ -17,7 +17,7 @@ PORTABLE = {
         SEEK_SET F_OK R_OK W_OK X_OK _exit access chmod close cpu_count devnull dup dup2 environ
         fdopen fsdecode fsencode fspath fstat fsync ftruncate getcwd getenv getpid linesep listdir
         lseek makedirs mkdir open path pathsep read rename replace rmdir scandir sep stat strerror
-        link truncate unlink urandom utime walk write""",
+        link lstat truncate unlink urandom utime walk write""",
     "socket": """AF_INET AF_INET6 AF_UNSPEC AI_NUMERICHOST AI_PASSIVE AddressFamily IPPROTO_IPV6
         IPPROTO_TCP IPV6_V6ONLY MSG_PEEK SHUT_RD SHUT_RDWR SHUT_WR SOCK_DGRAM SOCK_STREAM SOL_SOCKET
         SO_ERROR SO_KEEPALIVE SO_RCVBUF SO_SNDBUF TCP_NODELAY create_connection create_server

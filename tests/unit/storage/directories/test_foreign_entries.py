@@ -8,10 +8,10 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.checkpoints import RECOVERY_POINTS
 from kavka.storage.directories.capacity_report import _removable
-from kavka.storage.directories.log_directory import LogDirectory
 from kavka.storage.fs import FileSystem
 from tests.support.logs import append, read_values
 from tests.unit.storage.manager_support import A0, Disks, disk_done, need, step
+from tests.unit.storage.scan_support import put, scan
 
 BASE = f"{42:020}"
 UNIQUE = "0123456789abcdef" * 2
@@ -33,20 +33,6 @@ OWN = [
     "truncated-1700000000000-uncommitted-3-9.partial",
     ".kavka_moved",
 ]
-
-
-def put(path: Path) -> None:
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text("damaged or foreign")
-
-
-def scan(path: Path, topics=()):
-    directory = LogDirectory(FileSystem(), str(path))
-    try:
-        directory.read_checkpoints()
-        return directory.scan(topics)
-    finally:
-        directory.unlock()
 
 
 @pytest.mark.parametrize("name", OWN)

@@ -14,9 +14,9 @@ from kavka.storage.inspect.check import check_directory
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.names import replaced_directory
 from tests.support.logs import append, read_values
-from tests.unit.storage.directories.test_foreign_entries import put, scan
 from tests.unit.storage.inspect_support import NOW, end_transaction
 from tests.unit.storage.manager_support import Disks, need, step
+from tests.unit.storage.scan_support import put, scan
 
 DOT = TopicPartition(".orders", 0)
 LONG, SIMILAR = TopicPartition("t" * 249, 0), TopicPartition("t" * 248 + "u", 0)
