@@ -239,6 +239,32 @@ def test_applications_continue_after_a_migration(
 
 
 @pytest.mark.java
+@pytest.mark.parametrize("release", ["4.3", "2.3"])
+def test_a_backup_of_kafka_needs_to_see_all_that_it_should_hold(
+    release: str, zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    with Kafka(release, zookeeper, tmp_path / "kafka") as old:
+        old.restart()
+        wait_for("a controller", lambda: kavka(old, "topics --create --topic t").returncode == 0)
+        create(old, "orders")
+        send(producer(old), "orders", range(20))
+        commit(old, "billing", "orders", 5)
+        arguments = old.secure, tmp_path / "backup", "--from-config", str(old.client_file)
+        allow = "acls --add --allow-principal User:ann --operation DescribeConfigs --operation"
+        must(old, f"{allow} Read --topic orders")
+        wait_for("the ACL", lambda: "User:ann" in must(old, "acls --list"))
+        message = refusal(*arguments)
+        assert all(each in message for each in ("see all topics", "see all groups", "--no-acls"))
+        copy(*arguments, "--topic", "orders")
+        must(old, f"{allow} Read --topic *")
+        must(old, "acls --add --allow-principal User:ann --operation Describe --group *")
+        must(old, f"{allow} Describe --cluster")
+        wait_for("the ACLs", lambda: "kafka-cluster" in must(old, "acls --list"))
+        assert copy(*arguments)["groups"] == ["billing"]
+        assert "permission-check" not in must(old, "topics --list")
+
+
+@pytest.mark.java
 def test_old_message_formats_are_copied_from_kafka_1_1(
     cluster: Cluster, zookeeper: ZooKeeper, tmp_path: Path
 ) -> None:

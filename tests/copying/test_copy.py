@@ -194,9 +194,10 @@ def test_expired_records_are_reported_and_a_backup_keeps_its_own(
     send(producer(old), topic, range(10))
     purge(old, topic, 25)
     for target in (new, tmp_path):
-        assert "offsets 20 and 24" in copy(old, target, "--topic", topic)["lost"][0]
+        assert "offsets 20 and 24" in refusal(old, target, "--topic", topic)
+        assert not copy(old, target, "--topic", topic)["lost"]
     assert bounds(new, topic) == (25, 30)
-    copy(tmp_path, new, "--as", f"{topic}-all")
+    assert "offsets 20 and 24" in refusal(tmp_path, new, "--as", f"{topic}-all")
     assert [each[0] for each in read(new, f"{topic}-all")] == [*range(20), *range(25, 30)]
 
 

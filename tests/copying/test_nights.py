@@ -171,7 +171,7 @@ def test_every_moment_of_a_window_restores_through_pauses_and_changes_of_policy(
                 continue
             if night % 3 == 0:
                 kills += is_killed(rng.randint(1, 8), *line(source, directory))
-            assert "generation" not in str(copy(source, directory)["warnings"])
+            assert "generation" not in str(copy(source, directory, "--allow-loss")["warnings"])
             copied |= restorable(directory, Choice())
             window = moments[-7:]
             keep_ms = backup("list", directory)[-1]["time_ms"] - window[0][0] + 1
@@ -187,7 +187,7 @@ def test_every_moment_of_a_window_restores_through_pauses_and_changes_of_policy(
                 until, held = window[0]
                 settings = {"log.cleaner.enable": "false"}
                 with running_broker(tmp_path / str(night), settings) as target:
-                    report = copy(directory, target, "--until", str(until))
+                    report = copy(directory, target, "--until", str(until), "--allow-loss")
                     assert "pruned" not in str(report["lost"])
                     assert not (held & copied) - records(target), night
     print("kills:", kills, "moments:", checked, "sizes:", sizes[5::6])

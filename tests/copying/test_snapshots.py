@@ -64,9 +64,9 @@ def test_a_restore_names_a_hole_and_can_leave_out_what_was_deleted(
     send(producer(old), topic, range(10))
     purge(old, topic, 25)
     must(old, f"groups --delete --group {topic}")
-    assert "--fail-on-loss" in refusal(old, tmp_path, "--topic", topic, "--fail-on-loss")
+    assert "--allow-loss" in refusal(old, tmp_path, "--topic", topic)
     assert [len(each["defects"]) for each in backup("list", tmp_path)] == [0, 1]
-    output = run(*line(tmp_path, new, "--as", f"{topic}-all")).stdout
+    output = run(*line(tmp_path, new, "--as", f"{topic}-all", "--allow-loss")).stdout
     assert "offsets 20 and 24" in output and "Done" not in output and f"Groups: {topic}" in output
     assert not any(each.is_control for each in headers(new, f"{topic}-all"))
     assert not copy(tmp_path, new, "--exact", "--fail-on-loss")["groups"]
@@ -160,7 +160,7 @@ def test_a_denied_topic_fails_the_job_and_a_deleted_one_does_not(tmp_path: Path)
             assert "--exclude-topic" in refusal(broker, directory, *options)
         assert backup("prune", directory, "--keep-last", "1")["removed_topics"] == ["deleted"]
         assert "too old" in backup("check", directory, "--max-age", "1d", code=1)["errors"][0]
-        report = copy(directory, tmp_path / "c")
+        report = copy(directory, tmp_path / "c", "--allow-loss")
         assert {n: t["records"] for n, t in report["topics"].items()} == {"denied": 20, "other": 21}
         assert "denied: changes since snapshot 2" in report["lost"][0]
         copy(broker, directory, "--exclude-topic", "denied")
@@ -260,7 +260,7 @@ def test_a_tombstone_stays_as_long_as_the_source_has_it(
         send(producer(new), topic, range(100))
         send(producer(new), topic, [0], key="last")
         wait_for("compaction", lambda: len(read(new, topic)) <= 14)
-        copy(new, tmp_path, "--topic", topic)
+        copy(new, tmp_path, "--topic", topic, "--allow-loss")  # if tombstones last 1 ms
         backup("prune", tmp_path, "--keep-last", "1")
         return None in {each[4] for each in restorable(tmp_path, Choice())}
 
@@ -315,7 +315,6 @@ def test_the_units_of_a_window(
     monkeypatch.setattr(backup_side, "now_ms", lambda: 1_609_459_200_000)  # 2021-01-01
     copy(old, tmp_path, "--topic", topic)
     for text, date in {
-        "6m": "2020-12-31T23:54",
         "6min": "2020-12-31T23:54",
         "2w": "2020-12-18T00:00",
         "1mo": "2020-12-01T00:00",
@@ -324,7 +323,8 @@ def test_the_units_of_a_window(
     }.items():
         done = run("backup", "prune", str(tmp_path), "--keep-within", text)
         assert f"History removed before: {date}" in done.stdout
-        assert ("6min for minutes, or 6mo for months" in done.stderr) == (text == "6m")
+    done = run("backup", "prune", str(tmp_path), "--keep-within", "6m")
+    assert done.returncode == 2 and "6min for minutes, or 6mo for months" in done.stderr
     for text in ("6", "6M", "6months", "0d"):
         done = run("backup", "prune", str(tmp_path), "--keep-within", text)
         assert done.returncode == 2 and "mo (31 days)" in done.stderr
@@ -343,14 +343,15 @@ def test_a_restore_says_that_its_time_was_pruned(
     copy(old, tmp_path, "--topic", topic)
     assert not copy(tmp_path, new, "--until", "1000", "--dry-run")["lost"]
     backup("prune", tmp_path, "--keep-last", "1")
-    report = copy(tmp_path, new, *until, "--group", topic)
+    report = copy(tmp_path, new, *until, "--group", topic, "--allow-loss")
     assert "were pruned" in report["lost"][0] and not report["groups"]
-    assert "--fail-on-loss" in refusal(tmp_path, new, *until, "--fail-on-loss")
+    assert "--allow-loss" in refusal(tmp_path, new, *until)
     assert "not known" in refusal(tmp_path, old, *until, "--offsets-only", "--group", topic)
     assert committed(old, topic, topic)[0] == 28
     for options in ((), ("--until", "2999-01-01"), ("--snapshot", "2")):
         assert copy(tmp_path, new, *options, "--fail-on-loss")["groups"] == [topic]
-    report = copy(tmp_path, new, *until, "--snapshot", "2", "--topic", topic, "--as", f"{topic}-2")
+    renamed = "--topic", topic, "--as", f"{topic}-2"
+    report = copy(tmp_path, new, *until, "--snapshot", "2", *renamed, "--allow-loss")
     assert "were pruned" in report["lost"][0] and report["groups"] == [topic]
 
 
@@ -416,8 +417,8 @@ def test_a_restore_names_missed_tombstones(
         return 20 not in offsets(new, topic)
 
     wait_for("the tombstone's removal", is_removed)
-    copy(new, tmp_path, "--topic", topic)
-    assert "deleted keys may reappear" in copy(tmp_path, old)["lost"][0]
+    assert "deleted keys may reappear" in refusal(new, tmp_path, "--topic", topic)
+    assert "deleted keys may reappear" in refusal(tmp_path, old)
 
 
 def test_a_backup_of_0_5_is_restored_continued_and_pruned(
@@ -457,7 +458,7 @@ def test_a_backup_of_0_6_is_continued_pruned_and_restored(
     directory = tmp_path / "backup"
     records = restorable(directory, Choice())
     with running_broker(tmp_path / "data", {"log.retention.ms": "-1"}) as broker:
-        assert "were pruned" in copy(directory, tmp_path / "early", "--until", "1000")["lost"][0]
+        assert "were pruned" in refusal(directory, tmp_path / "early", "--until", "1000")
         send(producer(broker), "orders", range(5))
         assert not copy(broker, directory, "--fail-on-loss")["warnings"]
         result = backup("prune", directory, "--keep-within", "100y")

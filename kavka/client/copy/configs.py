@@ -26,6 +26,9 @@ _ALWAYS: Final = frozenset(
 )
 _PROTECTIVE: Final = (ENCRYPTION, "min.insync.replicas")
 _RESTORE_MARGIN_MS: Final = 3_600_000  # restored records must stay at least this long
+# A tombstone's time starts only when its segment has been closed and compacted. This factor lets
+# a daily run be two hours late, if tombstones last a day.
+_TOMBSTONE_MARGIN: Final = 1.1
 
 
 def portable(settings: Iterable[Setting]) -> dict[str, str]:
@@ -46,6 +49,11 @@ def _is_portable(setting: Setting) -> bool:
 def is_compacted(topic: TopicState) -> bool:
     """Return whether compaction may have removed some of a topic's records."""
     return "compact" in topic.configs.get("cleanup.policy", "")
+
+
+def outlasts_tombstones(topic: TopicState, pause_ms: int) -> bool:
+    """Return whether a compacted topic may get and remove a tombstone in a pause between runs."""
+    return pause_ms > int(topic.configs["delete.retention.ms"]) * _TOMBSTONE_MARGIN
 
 
 def has_expired(topic: TopicState, timestamp: int, now_ms: int) -> bool:

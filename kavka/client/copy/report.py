@@ -20,8 +20,8 @@ class Report(msgspec.Struct):
     acls: int = 0
     quotas: int = 0
     lag: int = 0  # of all topics when the pass began
-    not_copied: list[str] = []  # each with what to do about it
-    lost: list[str] = []  # records that the source deleted too early, and defects of a backup
+    not_copied: list[str] = []  # normal events, each with what to do about it
+    lost: list[str] = []  # what the target should have and lacks; only --allow-loss accepts it
     errors: list[str] = []  # refusals, failures and differences
     warnings: list[str] = []
     snapshot: int | None = None  # the one that was written or restored
