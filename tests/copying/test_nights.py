@@ -71,7 +71,7 @@ def require_restores(directory: Path, seen: dict[int, Any], data: Path) -> None:
         with running_broker(
             data.with_suffix(f".{number}"), {"log.cleaner.enable": "false"}
         ) as target:
-            copy(directory, target, "--snapshot", str(number), "--exact", "--fail-on-loss")
+            copy(directory, target, "--snapshot", str(number), "--exact")
             found, wanted = state(target), dict(seen[number])
         # The backup may have values that the source had already overwritten and compacted.
         (*ours, restored), (*theirs, held) = found.pop("table"), wanted.pop("table")
@@ -118,9 +118,10 @@ def test_every_remaining_snapshot_restores_and_the_size_levels_off(
         if night % 7 == 0:
             damaged = max(directory.glob("payments-0/*.log"))
             damaged.write_bytes(damaged.read_bytes()[:-1] + b"\xff")
+        gap = ["--allow-loss"] if night % 17 == 0 else []  # more events than the source keeps
         if night % 3 == 0:
-            kills.append(is_killed(rng.randint(1, 12), *line(new, directory)))
-        latest = copy(new, directory)["snapshot"]
+            kills.append(is_killed(rng.randint(1, 12), *line(new, directory, *gap)))
+        latest = copy(new, directory, *gap)["snapshot"]
         seen |= dict.fromkeys(range(len(seen) + 1, latest + 1), state(new))
         if night % 4 == 0:
             arguments = "backup", "prune", str(directory), "--keep-last", "7"
@@ -170,7 +171,7 @@ def test_every_moment_of_a_window_restores_through_pauses_and_changes_of_policy(
             if night in pauses:
                 continue
             if night % 3 == 0:
-                kills += is_killed(rng.randint(1, 8), *line(source, directory))
+                kills += is_killed(rng.randint(1, 8), *line(source, directory, "--allow-loss"))
             assert "generation" not in str(copy(source, directory, "--allow-loss")["warnings"])
             copied |= restorable(directory, Choice())
             window = moments[-7:]

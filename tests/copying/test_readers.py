@@ -170,6 +170,6 @@ def test_a_user_without_cluster_permissions_copies_its_topics(
     commit(kafka, "own", "own", 7)
     file = secured.client_file("ann", tmp_path / "client.properties")
     for target in (old, tmp_path / "backup"):
-        report = copy(kafka.sasl, target, "--from-config", str(file))
+        report = copy(kafka.sasl, target, "--from-config", str(file), "--topic", "own")
         assert (report["topics"]["own"]["records"], report["groups"]) == (20, ["own"])
-        assert "ACLs, which the source does not give out" in report["not_copied"][0]
+        assert "pass --acls" in report["not_copied"][-1]

@@ -167,7 +167,7 @@ def test_backup_keeps_a_start_offset_that_has_become_unreadable(
     copy_group(old, tmp_path, topic)
     with changed_progress(monkeypatch, old, lambda each: unreadable if each.start else each):
         assert f"Group {topic}" in refusal(old, tmp_path, "--topic", topic)
-    copy_group(tmp_path, new, topic)
+    copy_group(tmp_path, new, topic, "--allow-loss")  # the offsets are those of the first run
     assert progress(new, topic).start == 7
 
 
