@@ -1,6 +1,7 @@
 """Parsers for the times and durations that users write. All results are in milliseconds."""
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Final
 
@@ -21,24 +22,22 @@ DURATION_UNITS: Final = "s, min, h, d, w, mo (31 days) or y (366 days)"
 _SHORT_MINUTES: Final = r"(?<=h)([0-9]+)m(?![a-z])|([0-9]{1,10})m(?=[0-9]+s)"
 _DURATION: Final = "".join(f"(?:(?P<{unit}>[0-9]{{1,10}}){unit})?" for unit in reversed(_UNIT_MS))
 
-# Python takes any character for the "T", and so reads 2026-01-31-08-15 as 08:00 in the zone -15.
-_DOUBTFUL_ZONE: Final = r"""(?x)
-    \d{4} (?: -\d\d-\d\d | \d{4} | -W\d\d (?:-\d(?!\d))? | W\d\d\d? )  # the date
-    [^T ] \d\d  # a bare hour
-    \D? -
-"""
-
-_PLAIN_TIME: Final = r"""(?x)
-    \d{4}-\d\d-\d\d
-    (?: [T ] \d\d
-        (?: :\d\d (?: :\d\d (?: [.,]\d+ )? )?
-            # A zone from -12 to +14. After a bare hour, it would resemble minutes.
-            (?: (?: [-+]0\d | -1[0-2] | \+1[0-4] ) (?: :?[0-5]\d )? )?
+# Python takes many more forms, and misreads some: 2026-01-31+08:00 as 08:00 UTC.
+_ISO_TIME: Final = r"""(?x)
+    (?P<time> \d{4}-\d\d-\d\d
+        (?: [T ] \d\d
+            (?: :\d\d (?: :\d\d (?: [.,]\d+ )? )?
+                # A zone from -12 to +14. After a bare hour, it would resemble minutes.
+                (?: [ ]? (?: [-+]0\d | -1[0-2] | \+1[0-4] ) (?: :?[0-5]\d )? )?
+            )?
         )?
-    )?
-    (?: Z | [ ]?UTC )?
+    )
+    (?P<utc> Z | [ ]?UTC )?
 """
-_EPOCH_MS: Final = r"\d{12,}"  # since 1973
+_EPOCH_MS: Final = r"0|\d{12,19}"  # since 1973; a shorter number may be a year or an age
+_COMPACT_DATE: Final = r"((?:19|20)\d{6})((?:\d\d){0,3})"  # YYYYMMDD[hh[mm[ss]]]
+_UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
+_LIKELY_SECONDS: Final = range(946_684_800, 4_102_444_800)  # the years 2000 to 2099
 
 _ISO_DURATION: Final = r"""(?ix)
     (?P<sign>[-+])? P (?=.)
@@ -51,62 +50,87 @@ _ISO_DURATION: Final = r"""(?ix)
 """
 
 
-class AmbiguousZone(ValueError):
-    """The part of a time that follows its hour could be minutes or a zone."""
+class DoubtfulTime(ValueError):
+    """A time that probably means ``meant_ms``, because it looks like ``kind``."""
+
+    def __init__(self, kind: str, meant_ms: int) -> None:
+        super().__init__(f"looks like {kind}")
+        self.kind = kind
+        self.meant_ms = meant_ms
 
 
 def parse_time(text: str, now_ms: int) -> int:
-    """Parse epoch milliseconds, an ISO 8601 time, ``now``, or an age. Raises ValueError."""
+    """Parse epoch milliseconds, an ISO 8601 time, ``now``, or an age.
+
+    A time without a zone is in UTC. Raises ValueError, which may be a DoubtfulTime.
+    """
     if text == "now":
         return now_ms
     if text.isdecimal():
+        require_milliseconds(int(text))
+    if re.fullmatch(_EPOCH_MS, text):
         return int(text)
+    if (parsed := _as_datetime(text)) is not None:
+        return _milliseconds(parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC))
+    # Negative timestamps have special meanings in requests.
+    return max(now_ms - parse_duration(text), 0)
+
+
+def require_milliseconds(number: int) -> None:
+    """Raise DoubtfulTime if a timestamp looks like a date, or seems to have another unit."""
+    if (date_ms := _as_compact_date(str(number))) is not None:
+        raise DoubtfulTime("a date", date_ms)
+    for unit, per_second in _UNITS_PER_SECOND.items():
+        if number // per_second in _LIKELY_SECONDS:
+            raise DoubtfulTime(unit, number * 1000 // per_second)
+
+
+def as_local_time(text: str) -> int | None:
+    """Read a valid time in this machine's zone. Return None if that makes no difference."""
+    parsed = _as_datetime(text)
+    if parsed is None or parsed.tzinfo is not None:
+        return None
     try:
-        age = parse_duration(text)
-    except ValueError:
-        return parse_iso_time(text)
-    return max(now_ms - age, 0)  # negative timestamps have special meanings in requests
+        local_ms = _milliseconds(parsed)
+    except ValueError, OverflowError, OSError:  # beyond the system's calendar
+        return None
+    return None if local_ms == _milliseconds(parsed.replace(tzinfo=UTC)) else local_ms
 
 
-def has_plain_form(text: str) -> bool:
-    """Return whether a time has one of the usual forms.
-
-    ``parse_time`` takes many more, and reads some unexpectedly: ``2026-01-31+08:00`` as 08:00 UTC.
-    Only inputs that have been released with those forms should accept them.
-    """
-    if text == "now" or re.fullmatch(_EPOCH_MS, text) or re.fullmatch(_PLAIN_TIME, text):
-        return True
-    return _match_duration(text) is not None
-
-
-def parse_iso_time(text: str) -> int:
-    """Parse an ISO 8601 time, which is in UTC unless it has a zone. Raises ValueError."""
-    says_utc = text.endswith("UTC")
-    if says_utc:
-        text = text.removesuffix("UTC").removesuffix(" ")
-    if re.match(_DOUBTFUL_ZONE, text):
-        raise AmbiguousZone("minutes or a zone may follow the hour. Write it like 2026-01-31T08:15")
-    parsed = datetime.fromisoformat(text)
-    if says_utc and parsed.utcoffset():
+def _as_datetime(text: str) -> datetime | None:
+    """Return None unless ``text`` has the form of an ISO 8601 time. Raises ValueError."""
+    match = re.fullmatch(_ISO_TIME, text)
+    if match is None:
+        return None
+    parsed = datetime.fromisoformat(re.sub(" (?=[-+])", "", match["time"]))
+    if not match["utc"]:
+        return parsed
+    if parsed.utcoffset():
         raise ValueError(f"{text!r} is not in UTC")
-    if parsed.tzinfo is None:
-        parsed = parsed.replace(tzinfo=UTC)
-    return round(parsed.timestamp() * 1000)
+    return parsed.replace(tzinfo=UTC)
+
+
+def _as_compact_date(digits: str) -> int | None:
+    if match := re.fullmatch(_COMPACT_DATE, digits):
+        day, time_of_day = match.groups()
+        with suppress(ValueError):
+            return _milliseconds(datetime.fromisoformat(f"{day}T{time_of_day or '00'}Z"))
+    return None
+
+
+def _milliseconds(time: datetime) -> int:
+    return round(time.timestamp() * 1000)
 
 
 def parse_duration(text: str) -> int:
     """Parse a positive duration such as ``30d`` or ``1h30m``. Raises ValueError."""
-    match = _match_duration(text)
+    match = re.fullmatch(_DURATION, re.sub(_SHORT_MINUTES, r"\1\2min", text))
     if match is None:
         raise ValueError(f"Invalid duration {text!r}")
     total = sum(int(match[unit] or 0) * length for unit, length in _UNIT_MS.items())
     if not total:
         raise ValueError(f"The duration {text!r} is not positive")
     return total
-
-
-def _match_duration(text: str) -> re.Match[str] | None:
-    return re.fullmatch(_DURATION, re.sub(_SHORT_MINUTES, r"\1\2min", text))
 
 
 def parse_iso_duration(text: str) -> int:

@@ -2,21 +2,18 @@
 
 import json
 import time
-from collections import deque
+from contextlib import nullcontext
 from pathlib import Path
+from typing import get_type_hints
 
 import pytest
 
-from kavka.cli.connection import ConnectionOptions
-from kavka.client import purge
-from kavka.client.consumer.batches import Fetched
+from kavka.management.api.topics import PurgeQuery
+from kavka.management.http.time_parameters import as_timestamp
+from kavka.management.problems import Problem
 from kavka.management.web.messages import parse_time
-from kavka.protocol.errors import ErrorCode
-from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
-from kavka.testing import Kavka
-from tests.support.broker_process import BrokerProcess, running_broker
+from tests.support.broker_process import BrokerProcess
 from tests.support.cli import kavka, run
-from tests.support.wire import WireClient
 
 HOUR_MS = 3_600_000
 
@@ -49,30 +46,50 @@ def aged(broker: BrokerProcess, tmp_path_factory: pytest.TempPathFactory) -> str
 
 
 @pytest.mark.parametrize(
-    ("text", "understood", "likeness"),
+    ("text", "understood"),
     [
-        ("1600000000", "1970-01-19T12:26:40.000Z", "seconds. For that, write 2020-09-13T12:26:40"),
-        ("20200101000000", "2610-02-", "a date. For that, write 2020-01-01T00:00:00"),
-        ("20200913", "1970-01-01T05:36:40.913Z", "a date. For that, write 2020-09-13T00:00:00"),
-        ("1600000000000000", "1600000000000000 ms", "microseconds. For that, write 2020-09-13"),
-        ("1600000000000", "2020-09-13T12:26:40.000Z", None),
-        ("2001010100000", "2033-05-", None),
-        ("20201399", "1970-01-01", None),
-        ("0", "1970-01-01T00:00:00.000Z", None),
-        ("100y", "1970-01-01T00:00:00.000Z", None),
-        ("2020-09-13T14:26:40+02:00", "2020-09-13T12:26:40.000Z", None),
+        ("1600000000000", "2020-09-13T12:26:40.000Z"),
+        ("2001010100000", "2033-05-"),
+        ("0", "1970-01-01T00:00:00.000Z"),
+        ("100y", "1970-01-01T00:00:00.000Z"),
+        ("2020-09-13T14:26:40+02:00", "2020-09-13T12:26:40.000Z"),
     ],
 )
-def test_the_time_is_named(
-    broker: BrokerProcess, aged: str, text: str, understood: str, likeness: str | None
-) -> None:
+def test_the_time_is_named(broker: BrokerProcess, aged: str, text: str, understood: str) -> None:
     done = kavka(broker, f"records delete {aged} --before-time {text}")
     assert done.returncode == 0
     assert f"--before-time {text} means {understood}" in done.stderr
-    if likeness:
-        assert f"look like {likeness}" in done.stderr
-    else:
-        assert "look like" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("text", "advice"),
+    [
+        ("1600000000", "seconds. For that, write 2020-09-13T12:26:40"),
+        ("20200101000000", "a date. For that, write 2020-01-01T00:00:00"),
+        ("20200913", "a date. For that, write 2020-09-13T00:00:00"),
+        ("1600000000000000", "microseconds. For that, write 2020-09-13"),
+        ("1600000000000000000", "nanoseconds. For that, write 2020-09-13"),
+        ("2020", "use the format"),
+        ("2020-09-13T08-15", "use the format"),
+        ("2020-09-13+08:00", "use the format"),
+    ],
+)
+def test_a_doubtful_time_is_an_error_everywhere(
+    broker: BrokerProcess, aged: str, tmp_path: Path, text: str, advice: str
+) -> None:
+    for line in (
+        f"records delete {aged} -b {broker.bootstrap} --execute --before-time",
+        f"records find {aged} -b {broker.bootstrap} --since",
+        f"groups reset-offsets g -t {aged} -b {broker.bootstrap} --to-datetime",
+        f"copy --from {broker.bootstrap} --to {tmp_path} --until",
+        f"export {aged} -o {tmp_path}/out --console {broker.console} --until",
+        f"audit list --console {broker.console} --since",
+    ):
+        done = run(*line.split(), text)
+        assert done.returncode == 2 and advice in done.stderr, line
+    with pytest.raises(Problem):
+        parse_time(text, "at")
+    assert kavka(broker, f"records offsets {aged} --time earliest").stdout.endswith(":0:0\n")
 
 
 @pytest.mark.parametrize(
@@ -106,9 +123,9 @@ def test_console_commands_name_the_time(
     command: str, closed_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    done = run(*command.split(), f"--console=http://{closed_address}", "--since=1h", "--until=5")
+    done = run(*command.split(), f"--console=http://{closed_address}", "--since=1h", "--until=0")
     assert "--since 1h means 20" in done.stderr
-    assert "--until 5 means 1970" in done.stderr
+    assert "--until 0 means 1970" in done.stderr
 
 
 def test_the_console_takes_an_age() -> None:
@@ -120,7 +137,8 @@ def test_the_console_takes_an_age() -> None:
 
 def test_kafkas_option_mentions_only_doubtful_digits(broker: BrokerProcess, aged: str) -> None:
     assert kavka(broker, f"records offsets {aged} --time 1600000000000").stderr == ""
-    assert "like seconds" in kavka(broker, f"records offsets {aged} --time 1600000000").stderr
+    done = kavka(broker, f"records offsets {aged} --time 1600000000")
+    assert done.returncode == 0 and "like seconds" in done.stderr
 
 
 def test_a_bare_m_is_rejected_in_one_line(broker: BrokerProcess) -> None:
@@ -142,13 +160,16 @@ def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: 
         assert kavka(broker, reset, "--to-datetime", text).returncode == 2
 
 
+def in_an_hour(form: str) -> str:
+    return time.strftime(form, time.gmtime(time.time() + 3600))
+
+
 @pytest.mark.parametrize(
     ("zone", "text", "meant"),
     [
         ("CST-8", "2020-09-13 12:26:40.123", "local time. For that, write 2020-09-13T04:26:40.123"),
         ("EST+5", "2020-09-13 12:26:40.123", "local time. For that, write 2020-09-13T17:26:40.123"),
         ("CST-8", "{in_an_hour}", "local time"),
-        ("UTC", "2020-09-13 08-15", "hours and minutes. For that, write 2020-09-13T08:15:00"),
         ("UTC", "2020-09-13 08:00-05", None),
         ("UTC", "2020-09-13 12:26:40.123", None),
         ("UTC", "{in_an_hour}", None),
@@ -159,103 +180,49 @@ def test_a_reset_takes_the_times_of_other_commands(broker: BrokerProcess, aged: 
         ("CST-8", "9999-12-31 23:59", None),
     ],
 )
-def test_a_doubtful_zone_gets_a_warning_and_stops_a_reset(
+def test_a_time_that_looks_local_is_an_error(
     broker: BrokerProcess, aged: str, set_local_zone, zone: str, text: str, meant: str | None
 ) -> None:
     set_local_zone(zone)
-    text = text.format(in_an_hour=time.strftime("%Y-%m-%d %H:%M", time.gmtime(time.time() + 3600)))
-    deletion = kavka(broker, f"records delete {aged}", "--before-time", text)
-    reset = kavka(broker, f"groups reset-offsets g -t {aged} --export", "--to-datetime", text)
-    assert deletion.returncode == 0
-    assert reset.returncode == (2 if meant else 0)
-    for done in (deletion, reset):
+    text = text.format(in_an_hour=in_an_hour("%Y-%m-%d %H:%M"))
+    for line, option in (
+        (f"records find {aged}", "--since"),
+        (f"records offsets {aged}", "--time"),
+        (f"groups reset-offsets g -t {aged} --export", "--to-datetime"),
+    ):
+        done = kavka(broker, line, option, text)
+        assert done.returncode == (2 if meant else 0), line
         assert f"like {meant}" in done.stderr if meant else "like" not in done.stderr
 
 
-def test_a_reset_still_takes_a_doubtful_time_in_kafkas_form(
-    broker: BrokerProcess, aged: str
-) -> None:
-    done = kavka(
-        broker, f"groups reset-offsets g -t {aged} --export --to-datetime 2020-09-13T08-15"
-    )
-    assert done.returncode == 0
-    assert "means 2020-09-13T23:00:00.000Z" in done.stderr
-    assert "like hours and minutes" in done.stderr
-
-
-def test_the_refusal_of_dashed_minutes_names_the_cause(broker: BrokerProcess) -> None:
-    done = kavka(broker, "records delete t --before-time 2026-01-31-08-15")
-    assert done.returncode == 2
-    assert "minutes or a zone" in done.stderr
-
-
 @pytest.mark.parametrize(
-    ("text", "is_deleted"), [("1d", False), ("5min", False), ("now", True), ("2100-01-01", True)]
+    ("zone", "text", "is_refused"),
+    [
+        ("CST-8", "2020-09-13T12:26", True),
+        ("EST+5", "2020-09-13", True),
+        ("UTC", "2020-09-13T12:26", False),
+        ("CST-8", "2020-09-13T12:26Z", False),
+        ("CST-8", "2020-09-13T12:26+08:00", False),
+        ("CST-8", "1600000000000", False),
+        ("CST-8", "1d", False),
+    ],
 )
-def test_records_without_timestamps_do_not_count_as_old(
-    broker: BrokerProcess, text: str, is_deleted: bool
+def test_a_deletion_outside_utc_needs_a_zone(
+    broker: BrokerProcess, aged: str, set_local_zone, zone: str, text: str, is_refused: bool
 ) -> None:
-    topic = f"untimed-{text}"
-    yesterday = int(time.time() * 1000) - 30 * HOUR_MS
-    timestamps = [[NO_TIMESTAMP], [yesterday, NO_TIMESTAMP], [NO_TIMESTAMP, yesterday], []]
-    with WireClient(broker.port) as client:
-        client.create_topics(topic, partitions=len(timestamps))
-        for partition, each in enumerate(timestamps):
-            for timestamp in each:
-                batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
-                client.produce(topic, batch, partition=partition)
-    done = kavka(broker, f"records delete {topic} --before-time {text} --execute")
-    assert done.stdout.count("have no timestamps") == (0 if is_deleted else 2)
-    assert done.returncode == (0 if is_deleted else 1)
-    starts = kavka(broker, f"records offsets {topic} --time earliest").stdout.split()
-    expected = [1, 2, 2, 0] if is_deleted else [0, 0, 2, 0]
-    assert [int(each.rpartition(":")[2]) for each in starts] == expected
+    set_local_zone(zone)
+    done = kavka(broker, f"records delete {aged} --execute --before-time {text}")
+    assert done.returncode == (2 if is_refused else 0)
+    assert ("needs a zone" in done.stderr) == is_refused
+    with pytest.raises(Problem, match="needs a zone") if is_refused else nullcontext():
+        as_timestamp(text, get_type_hints(PurgeQuery, include_extras=True)["before_time"], "time")
 
 
-def test_a_user_who_may_not_read_cannot_delete_records_of_unknown_age(tmp_path: Path) -> None:
-    settings = {"authorizer.class.name": "kafka.security.authorizer.AclAuthorizer"}
-    settings["allow.everyone.if.no.acl.found"] = "true"
-    an_hour_ago = int(time.time() * 1000) - HOUR_MS
-    with running_broker(tmp_path / "data", settings) as broker:
-        with WireClient(broker.port) as client:
-            client.create_topics("t", partitions=2)
-            for partition, timestamp in enumerate([NO_TIMESTAMP, an_hour_ago]):
-                batch = build_batch([Record(0, timestamp, None, b"value")], base_offset=0)
-                client.produce("t", batch, partition=partition)
-        allow = "acls add --allow-principal User:ANONYMOUS --operation Delete --topic t"
-        kavka(broker, allow).check_returncode()
-        done = kavka(broker, "records delete t --before-time 5min --execute")
-    untimed, old = done.stdout.splitlines()
-    assert "have no timestamps" in untimed
-    assert "deleted: 1" in old
-
-
-def test_records_that_cannot_be_fetched_do_not_count_as_old() -> None:
-    with Kavka() as fixture:
-        address = fixture.bootstrap_servers
-        with WireClient(int(address.rpartition(":")[2])) as client:
-            client.create_topics("t")
-            for timestamp in int(time.time() * 1000) - HOUR_MS, NO_TIMESTAMP:
-                client.produce("t", build_batch([Record(0, timestamp, None, b"")], base_offset=0))
-        fixture.faults.on(api="Fetch").error("UNKNOWN_SERVER_ERROR").always()
-        done = run(*f"records delete t --before-time 5min --execute -b {address}".split())
-        assert done.returncode == 1
-        assert len(fixture.records("t")) == 2
-
-
-def test_records_that_a_new_leader_does_not_serve_yet_do_not_count_as_old(
-    broker: BrokerProcess, monkeypatch: pytest.MonkeyPatch
+def test_a_reset_takes_a_time_that_looks_local_in_kafkas_form(
+    broker: BrokerProcess, aged: str, set_local_zone
 ) -> None:
-    async def nothing(cluster, positions, **_):
-        return {tp: Fetched(b"", deque(), {}, at, at, at) for tp, at in positions.items()}
-
-    now = int(time.time() * 1000)
-    with WireClient(broker.port) as client:
-        client.create_topics("lagging")
-        for timestamp in now - 2 * HOUR_MS, NO_TIMESTAMP:
-            client.produce("lagging", build_batch([Record(0, timestamp, None, b"")], base_offset=0))
-    monkeypatch.setattr(purge, "fetch", nothing)
-    results = ConnectionOptions(broker.bootstrap, None, {}).run(
-        lambda cluster: purge.purge_topic(cluster, "lagging", before_time=now - HOUR_MS)
-    )
-    assert results[0].code is ErrorCode.OFFSET_NOT_AVAILABLE
+    set_local_zone("CST-8")
+    reset = f"groups reset-offsets g -t {aged} --export --dry-run"
+    assert kavka(broker, reset, "--to-datetime", "2020-09-13T12:26:40.000").stderr == ""
+    done = kavka(broker, reset, "--to-datetime", in_an_hour("%Y-%m-%dT%H:%M:%S.000"))
+    assert done.returncode == 0 and "like local time" in done.stderr

@@ -62,6 +62,9 @@ def test_a_purge_by_offset_keeps_that_offset(broker, browser) -> None:
         ("before_offset=6&partition=1", "from 0 to 5"),
         ("before_offset=-1&partition=1", "before_offset"),
         ("before_time=-1", "before_time"),
+        (f"before_time={NOON * 1000}", f"write {NOON}"),
+        (f"before_time={NOON // 1000}", f"write {NOON}"),
+        ("before_time=20300101120000", f"write {NOON}"),
         ("partition=null", "cannot be null"),
         ("before_time=null", "cannot be null"),
         ("before_offset=null&partition=1", "cannot be null"),
@@ -127,6 +130,7 @@ def test_a_copy_changes_only_partitions_that_the_source_has(broker, browser, ori
     path, to = f"{API}/groups/partly/offsets:reset", {"how": "group", "group": "original"}
     for body, status, reason in (
         ({"to": {"how": "group"}}, 400, "used together"),
+        ({"to": {"how": "time", "value": NOON * 1000}}, 400, f"write {NOON}"),
         ({"to": {"how": "latest", "group": "original"}}, 400, "used together"),
         ({"to": to | {"group": "misspelt"}}, 404, "no offsets to copy"),
         ({"to": to, "topics": {"copied.a": None, "copied.unread": None}}, 400, "copied.unread"),

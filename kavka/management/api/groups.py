@@ -39,6 +39,7 @@ from kavka.management.api.models import (
     results_of,
 )
 from kavka.management.http.routes import Call, delete, get, patch, post
+from kavka.management.http.time_parameters import TIME_IN_MS, check_timestamp
 from kavka.protocol.messages.k30004_describe_rebalances import (
     DescribeRebalancesRequest,
     DescribeRebalancesResponse,
@@ -205,6 +206,8 @@ async def reset(
     call: Call, group: str, body: OffsetReset, *, dry_run: bool = False
 ) -> OffsetResetResult:
     """Reset a group's offsets. The group must have no active members."""
+    if body.to.how == "time":
+        check_timestamp(body.to.value, TIME_IN_MS, "to")
     partitions = None if body.topics is None else await partitions_of(call.cluster, body.topics)
     moves = await plan_reset(call.cluster, group, body.to, partitions, share=body.share)
     if not dry_run:

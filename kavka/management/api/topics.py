@@ -46,7 +46,7 @@ from kavka.management.api.models import (
 )
 from kavka.management.http import auditing
 from kavka.management.http.routes import Call, delete, get, patch, post
-from kavka.management.http.time_parameters import TIME_IN_MS
+from kavka.management.http.time_parameters import TIME_OF_DELETION
 from kavka.management.metrics.health import damage_of, isr_targets
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -368,7 +368,7 @@ class PurgeQuery(msgspec.Struct, forbid_unknown_fields=True):
 
     partition: Annotated[int, msgspec.Meta(ge=0)] | None = None
     before_offset: Annotated[int, msgspec.Meta(ge=0)] | None = None
-    before_time: Annotated[int, msgspec.Meta(ge=0), TIME_IN_MS] | None = None
+    before_time: Annotated[int, msgspec.Meta(ge=0), TIME_OF_DELETION] | None = None
 
 
 class PurgedPartition(msgspec.Struct):

@@ -29,7 +29,7 @@ from urllib.parse import quote, unquote
 import msgspec
 
 from kavka.config.text_files import TextError, first_line
-from kavka.management.http.time_parameters import as_timestamp
+from kavka.management.http.time_parameters import as_timestamp, check_timestamp
 from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
 
@@ -302,14 +302,23 @@ def _refuse_null(query: msgspec.Struct, raw: Mapping[str, str]) -> None:
 
 def _convert(text: str, kind: Any, name: str) -> Any:
     """Convert a path or query parameter to ``kind``. Lists are comma-separated."""
-    value: object = text.split(",") if _is_list(kind) else text
     try:
-        return msgspec.convert(value, kind, strict=False)
+        value = msgspec.convert(text.split(",") if _is_list(kind) else text, kind, strict=False)
     except msgspec.ValidationError as error:
-        if (timestamp := as_timestamp(text, kind, name)) is not None:
-            return _convert(str(timestamp), kind, name)
-        message = str(error).partition(" - at `$")[0]
-        raise Problem(400, "INVALID_REQUEST", f"{name}: {message}", name) from None
+        timestamp = as_timestamp(text, kind, name)
+        if timestamp is None:
+            raise _invalid_value(name, error) from None
+        try:
+            return msgspec.convert(timestamp, kind)
+        except msgspec.ValidationError as out_of_range:
+            raise _invalid_value(name, out_of_range) from None
+    check_timestamp(value, kind, name)
+    return value
+
+
+def _invalid_value(name: str, error: msgspec.ValidationError) -> Problem:
+    message = str(error).partition(" - at `$")[0]
+    return Problem(400, "INVALID_REQUEST", f"{name}: {message}", name)
 
 
 def _is_list(kind: Any) -> bool:

@@ -1,7 +1,6 @@
 """Message pages: search by time, offset, key or content; view; produce; and live tail."""
 
 import asyncio
-from time import time_ns
 from typing import Annotated, Final, Literal, NamedTuple
 
 import msgspec
@@ -24,7 +23,7 @@ from kavka.management.api.records import (
 from kavka.management.http.permissions import registry_for
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
-from kavka.management.http.time_parameters import invalid_time
+from kavka.management.http.time_parameters import parse_field
 from kavka.management.problems import Problem
 from kavka.management.web import message_download, message_form
 from kavka.management.web.forms import integer
@@ -33,7 +32,6 @@ from kavka.management.web.message_display import detail_of, row_of
 from kavka.management.web.page import form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
-from kavka.runtime import times
 from kavka.runtime.texts import tr
 
 _PAGE_SIZE: Final = 50
@@ -171,14 +169,7 @@ def parse_time(text: str, name: str) -> int | None:
     that names the form field ``name``.
     """
     text = text.strip()
-    if not text:
-        return None
-    try:
-        if len(text) > _DIGITS_MAX:  # as a number, it would not fit into a timestamp
-            return times.parse_iso_time(text)
-        return times.parse_time(text, time_ns() // 1_000_000)
-    except ValueError:
-        raise invalid_time(text, name, "2026-03-01 12:00") from None
+    return parse_field(text, name, "2026-03-01 12:00") if text else None
 
 
 async def _partitions(call: Call, topic: str) -> list[int]:
