@@ -3,13 +3,13 @@
 import asyncio
 import time
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Final
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.offsets import Offset, delete_records, list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
+from kavka.client.consumer.batches import Fetched
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import error_for_code, unwrap
 from kavka.client.internal_topics import Action, require_allowed
@@ -45,7 +45,7 @@ async def purge_topic(
 
     The deletion ends at ``before_offset``, at the first record whose timestamp is ``before_time``
     (Unix ms) or later, or else at the high watermark. A time over ten seconds ago is an error for
-    a partition that it would empty, if the newest record there has no timestamp.
+    a partition if the last record that it would delete there has no timestamp.
 
     Return the range of deleted offsets, or an error, for each partition. Raises KafkaError without
     deleting anything if the topic does not exist, is internal, or has ``cleanup.policy=compact``.
@@ -68,12 +68,11 @@ async def purge_topic(
         first_kept = await _offsets(cluster, _known(ends), before_time)
         ends |= {tp: offset for tp, offset in first_kept.items() if offset != _NO_OFFSET}
         if is_past:
-            emptied = {
-                tp: end
-                for tp, end in _known(ends).items()
-                if first_kept[tp] == _NO_OFFSET and end != starts[tp]
+            first = _known(starts)
+            doomed = {
+                tp: range(first[tp], end) for tp, end in _known(ends).items() if end > first[tp]
             }
-            ends |= await _of_unknown_age(cluster, emptied)
+            ends |= await _of_unknown_age(cluster, doomed)
     if before_offset is not None:
         ends |= {tp: _in_range(tp, before_offset, end) for tp, end in _known(ends).items()}
     if not dry_run:
@@ -147,57 +146,84 @@ async def _offsets(
 
 
 async def _of_unknown_age(
-    cluster: ClusterClient, ends: Mapping[TopicPartition, int]
+    cluster: ClusterClient, doomed: Mapping[TopicPartition, range]
 ) -> dict[TopicPartition, KafkaError]:
-    """Return an error for each partition whose record before its end has no timestamp.
+    """Return an error for each partition whose last record among ``doomed`` has no timestamp.
 
-    A search by time does not find such a record, however recent it is.
+    A search by time passes over such a record, however recent it is. It is known to be old only
+    if an old record was written after it.
     """
     message = tr(
-        "The newest records have no timestamps, so their age is unknown. Delete up to an offset, "
-        "or delete all of them"
+        "The last records to delete have no timestamps, so their age is unknown. Delete up to an "
+        "offset, or delete all records"
     )
     refusal = KafkaError(ErrorCode.INVALID_REQUEST, message)
     errors = {}
     unread = []
-    for tp, timestamp in (await _last_timestamps(cluster, ends)).items():
-        if isinstance(timestamp, KafkaError):
-            errors[tp] = timestamp
-        elif timestamp is None:
+    for tp, timestamp in (await _last_timestamps(cluster, doomed)).items():
+        if isinstance(timestamp, int):
+            if timestamp < 0:
+                errors[tp] = refusal
+        elif timestamp.code in _UNREADABLE:
             unread.append(tp)
-        elif timestamp < 0:
-            errors[tp] = refusal
-    # A search can still tell whether any record of such a partition has a timestamp.
+        else:
+            errors[tp] = timestamp
+    # A search can still tell whether any of the records has a timestamp.
     for tp, first_timed in (await _offsets(cluster, unread, 0)).items():
         if isinstance(first_timed, KafkaError):
             errors[tp] = first_timed
-        elif first_timed == _NO_OFFSET:
+        elif first_timed not in doomed[tp]:
             errors[tp] = refusal
     return errors
 
 
 async def _last_timestamps(
-    cluster: ClusterClient, ends: Mapping[TopicPartition, int]
-) -> dict[TopicPartition, int | KafkaError | None]:
-    """Return the timestamp of the record before each end, or None if there is none to read."""
-    timestamps: dict[TopicPartition, int | KafkaError | None] = dict.fromkeys(ends)
-    positions = {tp: end - 1 for tp, end in ends.items()}
-    while positions:  # a response may lack room for the batches of all partitions
-        unanswered = {}
-        for tp, fetched in (await fetch(cluster, positions, stops=ends)).items():
-            if isinstance(fetched, KafkaError):
-                timestamps[tp] = None if fetched.code in _UNREADABLE else fetched
-            elif fetched.next_offset == positions[tp]:
-                unanswered[tp] = positions[tp]
-            elif fetched.batches:  # a transaction marker is not among them
-                with suppress(KafkaError):  # it is corrupt
-                    records, _ = await asyncio.to_thread(fetched.batches[0].records)
-                    timestamps[tp] = records[-1].timestamp if records else None
-        if len(unanswered) == len(positions):  # a new leader's high watermark can lag
-            timestamps |= dict.fromkeys(unanswered, error_for_code(ErrorCode.OFFSET_NOT_AVAILABLE))
+    cluster: ClusterClient, offsets: Mapping[TopicPartition, range]
+) -> dict[TopicPartition, int | KafkaError]:
+    """Return the timestamp of the last record among each partition's offsets, if there is one.
+
+    The last offsets may be transaction markers, or compacted away. So the search goes backwards,
+    in windows that double in size.
+    """
+    timestamps: dict[TopicPartition, int | KafkaError] = {}
+    windows = {tp: each[-1:] for tp, each in offsets.items()}
+    positions = {tp: each.start for tp, each in windows.items()}
+    while positions:
+        stops = {tp: windows[tp].stop for tp in positions}
+        results = await fetch(cluster, positions, stops=stops)
+        following = {}
+        for tp in results:
+            window = windows[tp]
+            try:
+                fetched = unwrap(results, tp)
+                timestamp = await asyncio.to_thread(_last_timestamp, fetched)
+            except KafkaError as error:
+                timestamps[tp] = error
+                continue
+            if timestamp is not None:
+                timestamps[tp] = timestamp
+            if fetched.next_offset < window.stop:  # a response may lack room for all batches
+                following[tp] = fetched.next_offset
+            elif tp not in timestamps and window.start > offsets[tp].start:
+                following[tp] = max(window.start - 2 * len(window), offsets[tp].start)
+                windows[tp] = range(following[tp], window.start)
+        if following == positions:  # a new leader's high watermark can lag
+            timestamps |= dict.fromkeys(following, error_for_code(ErrorCode.OFFSET_NOT_AVAILABLE))
             break
-        positions = unanswered
+        positions = following
     return timestamps
+
+
+def _last_timestamp(fetched: Fetched) -> int | None:
+    """Return the timestamp of the last wanted record, if any. Raises KafkaError. *Blocks*."""
+    for batch in reversed(fetched.batches):
+        try:
+            records, _ = batch.records()
+        except KafkaError as error:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from None
+        if records:
+            return records[-1].timestamp
+    return None
 
 
 def _known(offsets: Mapping[TopicPartition, int | KafkaError]) -> dict[TopicPartition, int]:
