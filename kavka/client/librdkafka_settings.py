@@ -59,7 +59,14 @@ _OWN_SETTINGS: Final = (
     "statistics.interval.ms",
     "topic.metadata.",
 )
-_KEY_HASHES: Final = {"consistent": "crc32", "murmur2": "murmur2", "fnv1a": "fnv1a"}
+# Settings that librdkafka lacks, apart from the login.
+_JAVAS_SETTINGS: Final = ("key.serializer", "value.serializer", "ssl.truststore.location")
+_KEY_HASHES: Final = {
+    "consistent": "crc32",
+    "murmur2": "murmur2",
+    "fnv1a": "fnv1a",
+    "random": "murmur2",  # any partition is right
+}
 
 _Warn = Callable[[str], None]
 
@@ -79,11 +86,30 @@ def as_java(values: Mapping[str, str], warn: _Warn) -> dict[str, str]:
     return {**values, **added}
 
 
-def librdkafka_key_hash(values: Mapping[str, str]) -> str | None:
-    """Return the hash by which librdkafka places keys, if the properties are recognizably its."""
-    if partitioner := values.get("partitioner"):
-        return _KEY_HASHES.get(partitioner.removesuffix("_random"))
-    return "crc32" if any(name.startswith(_OWN_SETTINGS) for name in values) else None
+def key_hash(values: Mapping[str, str]) -> str:
+    """Return the hash by which the application that owns these properties places keys.
+
+    ``values`` are the result of :func:`as_java`. Raises ConfigError if they leave that open.
+    """
+    if values.get("partitioner.class"):
+        return "murmur2"
+    if name := _first_set(values, "partitioner", "topic.partitioner"):
+        partitioner = values[name].strip().removesuffix("_random")
+        if partitioner not in _KEY_HASHES:
+            choices = ", ".join(_KEY_HASHES)
+            raise ConfigError(name, f"Unknown {name}={values[name]}. Choose from: {choices}")
+        return _KEY_HASHES[partitioner]
+    if not any(each.startswith(_OWN_SETTINGS) for each in values):
+        return "murmur2"
+    has_javas_login = _LOGIN in values and TRANSLATED_LOGIN not in values
+    if has_javas_login or _first_set(values, *_JAVAS_SETTINGS):
+        raise ConfigError(
+            "partitioner",
+            "The client properties are for both Java's client and librdkafka, which choose "
+            "different partitions for a key. Add partitioner=murmur2 to them for Java's choice, or "
+            "partitioner=consistent for librdkafka's",
+        )
+    return "crc32"
 
 
 def _skips_name_check_with_own_ca(values: Mapping[str, str]) -> bool:

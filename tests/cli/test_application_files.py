@@ -7,6 +7,7 @@ from confluent_kafka import Producer
 
 from kavka.testing import Kavka
 from tests.support.cli import kavka, run
+from tests.support.record_samples import read
 
 
 @pytest.fixture
@@ -78,7 +79,7 @@ def test_an_option_beats_a_contexts_start_position(broker, topic, file):
     ("partitioner", "key_hash"),
     [(None, "crc32"), ("consistent", "crc32"), ("fnv1a_random", "fnv1a"), ("murmur2", "murmur2")],
 )
-def test_keys_can_go_where_librdkafka_puts_them(broker, file, partitioner, key_hash):
+def test_keys_go_where_librdkafka_puts_them(broker, file, partitioner, key_hash):
     topic = f"placed-by-{partitioner}"
     kavka(broker, "topics --create", "--topic", topic, "--partitions", "7")
     settings = {"metadata.broker.list": broker.bootstrap}
@@ -99,7 +100,33 @@ def test_keys_can_go_where_librdkafka_puts_them(broker, file, partitioner, key_h
     line = ["produce", topic, "--context", str(file), "--json"]
     assert run(*line, "--value", "no key").stderr == ""
     line += ["--property", "parse.key=true", *(f"--value={key}\tnew" for key in keys)]
-    assert (f"--partitioner {key_hash}" in run(*line).stderr) == (key_hash != "murmur2")
-    done = run(*line, "--partitioner", key_hash)
-    found = [json.loads(each)["partition"] for each in done.stdout.splitlines()]
-    assert (found, done.stderr) == ([places[key] for key in keys], "")
+    by_option = [*line[:2], "-b", broker.bootstrap, *line[4:], "--partitioner", key_hash]
+    for done in (run(*line), run(*by_option)):
+        found = [json.loads(each)["partition"] for each in done.stdout.splitlines()]
+        assert (found, done.stderr) == ([places[key] for key in keys], "")
+
+    records = file.with_name("records.csv")
+    records.write_text("key,value\n" + "".join(f"{key},imported\n" for key in keys))
+    run("import", topic, "--context", str(file), "--input", str(records)).check_returncode()
+    imported = [each for each in read(broker, topic) if each.value == b"imported"]
+    assert {each.key.decode(): each.partition for each in imported} == places
+
+
+@pytest.mark.parametrize(
+    ("lines", "message"),
+    [
+        ("partitioner=murmur3", "Choose from"),
+        ("compression.codec=none\nkey.serializer=org.example.Keys", "Add partitioner=murmur2"),
+    ],
+)
+def test_keys_are_not_placed_by_a_guess(broker, file, lines, message):
+    topic = f"unplaced-{len(lines)}"
+    kavka(broker, "topics --create", "--topic", topic)
+    file.write_text(f"bootstrap.servers={broker.bootstrap}\n{lines}\n")
+    line = ["produce", topic, "--context", str(file), "--value", "v"]
+    refused = run(*line, "--key", "k")
+    assert refused.returncode == 1 and message in refused.stderr
+    assert not read(broker, topic)
+    run(*line).check_returncode()
+    run(*line, "--key", "k", "--partitioner", "crc32").check_returncode()
+    run(*line, "--key", "k", "--command-property", "partitioner=murmur2").check_returncode()

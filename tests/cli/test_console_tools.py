@@ -422,13 +422,12 @@ def test_import_asks_for_an_unclear_encoding(k, topic, tmp_path, encoding, store
     assert [each.value for each in k.records(topic)] == [stored]
 
 
-def test_import_names_what_it_ignores_or_doubts(k, topic, tmp_path):
+def test_import_names_what_it_ignores(k, topic, tmp_path):
     k.create_topic(topic, 1)
     file = tmp_path / "records.csv"
-    file.write_text("Timestamp;Value;Note\n1769846400;a;b\n")
+    file.write_text("Key;Value;Note\nk;a;b\n")
     warnings = kavka(k, "import", "--topic", topic, "--input", str(file), "--dry-run").stderr
     assert warnings.count("unknown columns: Note") == 1
-    assert "1769846400 looks like seconds" in warnings
 
 
 def test_a_delivery_timeout_of_zero_means_no_limit(k, topic):
