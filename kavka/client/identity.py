@@ -41,6 +41,12 @@ async def probe_brokers(settings: ClientSettings) -> str | None:
         return cluster.cluster_id
 
 
+async def are_one_cluster(one: ClientSettings, other: ClientSettings) -> bool:
+    """Return whether both lists of bootstrap servers soon report the same cluster id."""
+    its_id = await probe_brokers(one)
+    return its_id is not None and its_id == await probe_brokers(other)
+
+
 async def probe_registry(send: "Transport") -> Probe:
     """Request the id of the cluster that stores a registry's schemas."""
     return await _probe(send, "/v1/metadata/id", ("scope", "clusters", "kafka-cluster"))

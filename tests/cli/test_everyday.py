@@ -156,15 +156,18 @@ def test_variables_that_disagree(
     assert not run("topics", "list").stderr
     monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", closed_address)
     done = run("topics", "list")
+    assert done.returncode == 1 and "Unset one of them" in done.stderr
+    done = run("topics", "list", "--command-config", "client")
     assert done.returncode == 0 and f"and acts on localhost:{broker.port}" in done.stderr
     assert not run("topics", "list", "-b", broker.bootstrap).stderr
 
 
 def test_a_header_in_the_form_of_kcat() -> None:
     output("topic create linked -p 1")
-    assert "named 'url=http'" in run("produce", "linked", "-H", "url=http://x", "--value=v").stderr
+    refused = run("produce", "linked", "-H", "url=http://x", "--value=v")
+    assert refused.returncode == 2 and "named 'url=http'" in refused.stderr
     assert not run("produce", "linked", "-H", "url:http://x?a=b", "--value=v").stderr
-    assert output("consume linked -n 1 --from-beginning --print-headers") == "url=http://x\tv\n"
+    assert output("consume linked -n 1 --from-beginning --print-headers") == "url:http://x?a=b\tv\n"
 
 
 def test_a_message_with_headers_to_one_partition() -> None:

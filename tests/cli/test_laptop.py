@@ -191,12 +191,7 @@ def test_one_choice_takes_every_command_to_the_server(tmp_path, monkeypatch):
     Path("pay.avsc").write_text('"int"')
     Path("wider.avsc").write_text('"long"')
     on_loopback = {"schema.registry.listener": "127.0.0.1:8081"}
-    variables = {
-        "KAVKA_CONTEXT": "prod.properties",
-        "KAVKA_BOOTSTRAP_SERVER": "127.0.0.1:9092",
-        "KAVKA_CONSOLE": "http://127.0.0.1:9999",
-        "KAVKA_SCHEMA_REGISTRY_URL": "http://127.0.0.1:8081",
-    }
+    variables = {"KAVKA_CONTEXT": "prod.properties"}
     with ExitStack() as stack:
         laptop, server = hosts(stack.enter_context(network.private_network()))
         settings = prepare_server(server, tmp_path / "server")

@@ -229,7 +229,7 @@ def test_a_context_beats_the_other_variables(dev, prod, stranger, monkeypatch):
         ("SCHEMA_REGISTRY_URL", "schemas list"),
     ],
 )
-def test_an_exported_context_names_the_variable_that_it_overrides(
+def test_an_exported_context_must_agree_with_the_other_variables(
     prod, stranger, monkeypatch, variable, line
 ):
     other = stranger.url.removeprefix("http://")
@@ -242,13 +242,22 @@ def test_an_exported_context_names_the_variable_that_it_overrides(
     }[variable]
     monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
     monkeypatch.setenv(f"KAVKA_{variable}", own)
-    assert "Warning" not in run(*line.split()).stderr
+    assert f"KAVKA_{variable}" not in run(*line.split()).stderr
     monkeypatch.setenv(f"KAVKA_{variable}", rival)
-    warnings = run(*line.split()).stderr
+    monkeypatch.setattr("kavka.client.identity._SECONDS", 0.2)  # the stranger is no broker
     cluster = f"prod/client ({secured.sasl_address(prod)})"
-    assert warnings.count(f"ignores KAVKA_{variable} and acts on {cluster}") == 1
-    assert "unset KAVKA_CONTEXT" in warnings
+    assert f"selects {cluster}, but KAVKA_{variable} seems" in output(line, 1)
     assert not stranger.seen
+
+
+@pytest.mark.parametrize("variable", ["KAVKA_CONTEXT", "KAVKA_COMMAND_CONFIG"])
+def test_variables_must_name_one_cluster(dev, prod, monkeypatch, variable):
+    monkeypatch.setenv(variable, "prod/client")
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", dev.bootstrap)
+    assert "Unset one of them" in output("topics delete in-prod", 1)
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", prod.bootstrap)  # another listener
+    done = run("topics", "list")
+    assert "in-prod" in done.stdout and done.stderr == ""
 
 
 def test_a_confirmation_names_an_exported_context(prod, monkeypatch):

@@ -22,7 +22,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     reports = (each for group in terminalreporter.stats.values() for each in group)
     if any(hasattr(each, "kavka_has_broker") for each in reports):
         terminalreporter.write_line(
-            f"Kavka: {CONTEXT_ENV} is set, so a kavka command in a test acts on that cluster, even "
-            f"with KAVKA_BOOTSTRAP_SERVER. Unset {CONTEXT_ENV}, or pass -b to the command",
+            f"Kavka: {CONTEXT_ENV} is set, so a kavka command in a test acts on that cluster, or "
+            f"fails if it has KAVKA_BOOTSTRAP_SERVER. Unset {CONTEXT_ENV}, or pass -b",
             yellow=True,
         )
