@@ -371,7 +371,8 @@ def test_an_export_omits_a_transaction_whose_marker_is_damaged(tmp_path):
     position = with_log(root, work)
     flip(next(root.glob("*/*.log")), position + 70)
     with_log(root, set_aside)
-    assert "left out 1 batches" in run("export-truncated", tail, "--output", str(output)).stderr
+    done = run("export-truncated", tail, "--output", str(output))
+    assert done.returncode == 1 and "left out 1 batches" in done.stderr
     with tarfile.open(output) as archive:
         data = archive.extractfile(archive.next()).read()
     assert [read_header(data, at).base_offset for at, *_ in iter_batches(data)] == [3, 5]
