@@ -110,7 +110,7 @@ def test_a_second_partition_is_not_dropped_from_a_deletion(broker: BrokerProcess
         client.produce("twice", batch_at(NO_TIMESTAMP), partition=1)
     line = "records delete twice --before-time now --execute"
     refused = kavka(broker, line, "--partition", "0", "--partition", "1")
-    assert refused.returncode == 2 and "Run the command for each" in refused.stderr
+    assert refused.returncode == 2 and "once for each" in refused.stderr
     assert starts(broker, "twice") == [0, 0]
     kavka(broker, line, "--before-time", "now", "--partition", "1").check_returncode()
     assert starts(broker, "twice") == [0, 1]

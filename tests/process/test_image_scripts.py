@@ -143,10 +143,10 @@ def test_no_value_of_a_repeated_option_is_dropped_silently(address, capsys):
     added = ["--add-config", "segment.ms=700000", "--add-config", "retention.ms=800000"]
     assert execute(["configs", "--alter", *topic, *added]) == 0
     assert execute(["configs", "--describe", *topic]) == 0
-    assert execute(["records", "offsets", "--topic", "other", *topic]) == 0
+    assert execute(["records", "offsets", "--time", "earliest", "--time", "latest", *topic]) == 0
     out, err = capsys.readouterr()
     assert "segment.ms=700000" in out and "retention.ms=800000" in out
-    assert err == "WARN: --topic is repeated; only its last value is used\n"
+    assert err == "WARN: --time is repeated; only its last value is used\n"
 
 
 def test_api_versions_succeeds_if_an_advertised_address_is_unreachable(capsys):
