@@ -341,7 +341,7 @@ def test_a_restore_says_that_its_time_was_pruned(
     purge(old, topic, 20)
     commit(old, topic, topic, 28)
     copy(old, tmp_path, "--topic", topic)
-    assert not copy(tmp_path, new, "--until", "1000", "--dry-run")["lost"]
+    assert not copy(tmp_path, new, "--until", "0", "--dry-run")["lost"]
     backup("prune", tmp_path, "--keep-last", "1")
     report = copy(tmp_path, new, *until, "--group", topic, "--allow-loss")
     assert "were pruned" in report["lost"][0] and not report["groups"]
@@ -458,7 +458,7 @@ def test_a_backup_of_0_6_is_continued_pruned_and_restored(
     directory = tmp_path / "backup"
     records = restorable(directory, Choice())
     with running_broker(tmp_path / "data", {"log.retention.ms": "-1"}) as broker:
-        assert "were pruned" in refusal(directory, tmp_path / "early", "--until", "1000")
+        assert "were pruned" in refusal(directory, tmp_path / "early", "--until", "0")
         send(producer(broker), "orders", range(5))
         assert not copy(broker, directory, "--fail-on-loss")["warnings"]
         result = backup("prune", directory, "--keep-within", "100y")

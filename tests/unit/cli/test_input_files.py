@@ -79,6 +79,11 @@ def test_a_group_may_start_like_a_comment(saved) -> None:
     assert found == {"#a": {TopicPartition("t", 0): 1}, "#b ": {TopicPartition("t", 0): 2}}
 
 
+def test_a_sign_or_a_fraction_does_not_make_such_a_line_a_comment(saved) -> None:
+    found = read_offsets(saved("#a,t,0,-1\n#a,t,1,5.0\n#a,t,2,7\n"), ["#a"])
+    assert [*found["#a"].values()] == [-1, 5, 7]
+
+
 @pytest.mark.parametrize("encoding", ["gbk", "utf-16", "utf-16-be"])
 @pytest.mark.parametrize(
     "read",
@@ -99,7 +104,8 @@ def test_a_file_that_is_not_utf8_is_named(saved, read, encoding: str) -> None:
 
 
 def test_groups_that_are_not_reset_are_reported(saved, capsys: pytest.CaptureFixture) -> None:
-    assert list(read_offsets(saved("a,t,0,1\nb,t,0,1\n"), ["a", "c"])) == ["a"]
+    assert list(read_offsets(saved("a,t,0,1\nb,t,0,1\n"), ["a"])) == ["a"]
+    assert list(read_offsets(saved("a,t,0,1\n"), ["a", "c"], all_groups=True)) == ["a"]
     warnings = capsys.readouterr().err
     assert "Ignoring the offsets of group 'b'" in warnings and "for group 'c'" in warnings
 
