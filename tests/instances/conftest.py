@@ -1,6 +1,7 @@
 """Fixtures for instances with real brokers."""
 
 import asyncio
+import shutil
 from collections.abc import Collection, Iterator
 
 import pytest
@@ -55,6 +56,7 @@ def end_all(home: Home, keep: Collection[str] = ()) -> None:
             undoing = operations.recover_extension(folder, Operation.UNDO, "me")
             list(supervisor_status.progress(folder, undoing))
         list(supervisor_status.progress(folder, operations.submit(folder, Operation.DELETE, "me")))
+        shutil.rmtree(folder.path, ignore_errors=True)  # what the test has put there
     for process in processes:
         asyncio.run(asyncio.wait_for(process.ended(), 60))
     expected = {".lock", JOURNAL, *keep}

@@ -29,7 +29,7 @@ unfreeze   . . x . . . . . . . .
 extend     x . . . . . . . . . .
 retry      . . . . . . . . . x .
 undo       . . . . . . . . . x .
-delete     x x x . . . . . . . .
+delete     x x x . . . . . x . .
 forget     . . . . . . . . . . x
 """
 ALLOWED = {

@@ -29,6 +29,9 @@ CERTIFICATES: Final = "certs"
 ZOOKEEPER_ACLS: Final = "zookeeper.set.acl"
 _INTERNAL_CLIENT_FILE: Final = "own.properties"
 _PASSWORD: Final = "first-password"
+_DRAFT: Final = "listeners.properties"
+FILES: Final = (_INTERNAL_CLIENT_FILE, _PASSWORD, _DRAFT)
+"""What an instance with a user has in its directory, beside :data:`CERTIFICATES`."""
 _INTERNAL_USER: Final = "instance"
 _PLAIN: Final = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 
@@ -121,7 +124,7 @@ def _read(path: Path) -> dict[str, str]:
 async def make_certificates(folder: Path, instance: Instance) -> None:
     """Generate the certificates and the client properties files. Raises InstanceError."""
     assert instance.user is not None
-    draft = folder / "listeners.properties"
+    draft = folder / _DRAFT
     listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
     write_file(draft, f"listeners={listener}\n".encode())
     hosts = managed.possible_hosts(instance) if instance.is_managed else [instance.host]
