@@ -21,6 +21,7 @@ import msgspec
 
 from kavka.client.consumer.batches import Fetched, split_batches
 from kavka.client.consumer.found import Outcome
+from kavka.client.csv_cells import from_cell
 from kavka.client.csv_tables import Layout, Table, TableError, Warn, whole_number
 from kavka.client.producer import ProducerRecord
 from kavka.config.limits import DECOMPRESSED_BATCH_BYTES_MAX
@@ -29,7 +30,6 @@ from kavka.management.tasks.formats import (
     JsonData,
     JsonHeaders,
     data_from_json,
-    from_cell,
     headers_from_json,
     headers_from_pairs,
 )

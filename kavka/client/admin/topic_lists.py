@@ -10,6 +10,7 @@ import msgspec
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import ClusterClient
+from kavka.client.csv_cells import as_cell, json_cell
 from kavka.client.csv_tables import Layout, Table, TableError, Warn, whole_number
 from kavka.config import text_files
 from kavka.config.topic import TOPIC_OPTIONS
@@ -99,9 +100,8 @@ def encode_topics(topics: list[TopicDefinition], format: Format) -> bytes:
     writer = csv.writer(out)
     writer.writerow(TopicDefinition.__struct_fields__)
     for name, *values in (row.values() for row in rows):
-        # Escape a name that starts with a hyphen, which a spreadsheet would treat as a formula.
-        cells = ("" if value in (None, {}) else _json(value) for value in values)
-        writer.writerow(("'" + name if name.startswith("-") else name, *cells))
+        cells = ("" if value in (None, {}) else json_cell(_json(value)) for value in values)
+        writer.writerow((as_cell(name), *cells))
     return out.getvalue().encode()
 
 

@@ -15,10 +15,10 @@ from kavka.client.admin.audit import (
     verify_audit,
 )
 from kavka.client.admin.brokers import describe_cluster
+from kavka.client.csv_cells import as_cell
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get
 from kavka.management.http.time_parameters import TIME_IN_MS
-from kavka.management.tasks.formats import as_cell
 
 _DOWNLOAD_MAX = 100_000
 

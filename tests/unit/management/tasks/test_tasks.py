@@ -1,8 +1,6 @@
 """Console tasks complete or roll back, regardless of when the console crashes."""
 
 import asyncio
-import csv
-import io
 import json
 import tarfile
 from itertools import count
@@ -21,7 +19,6 @@ from kavka.management.tasks.broker_settings import NewSettings
 from kavka.management.tasks.broker_settings import change as change_broker
 from kavka.management.tasks.engine import TaskEngine
 from kavka.management.tasks.export import Export, file_of
-from kavka.management.tasks.formats import as_cell
 from kavka.management.tasks.job import Task
 from kavka.management.tasks.reassignment import moves_of
 from kavka.management.tasks.setting import NewSetting
@@ -291,12 +288,3 @@ def test_a_segments_export_is_an_archive_of_the_log(
     copied = found[f"{topic}-1/{file}"]
     # the rest is preallocated
     assert copied and log.startswith(copied) and not any(log[len(copied) :])
-
-
-@pytest.mark.parametrize("text", ["=1+1", "+1", "-1", "@a", "\t=1", "'=1", "a=1", "", 'a,"b\nc'])
-def test_csv_cells_are_escaped_against_formula_injection_reversibly(text: str) -> None:
-    out = io.StringIO(newline="")
-    csv.writer(out).writerow([as_cell(text), "end"])
-    cell = next(csv.reader(io.StringIO(out.getvalue(), newline="")))[0]
-    assert not cell.startswith(("=", "+", "-", "@", "\t", "\r"))
-    assert cell.removeprefix("'") == text
