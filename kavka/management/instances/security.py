@@ -126,7 +126,7 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     assert instance.user is not None
     draft = folder / _DRAFT
     listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
-    write_file(draft, f"listeners={listener}\n".encode())
+    write_file(draft, f"listeners={listener}\nmanagement.listener=\n".encode())
     hosts = managed.possible_hosts(instance) if instance.is_managed else [instance.host]
     if instance.work is not None and instance.work.public_host is not None:
         hosts.append(instance.work.public_host)

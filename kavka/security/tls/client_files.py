@@ -32,6 +32,7 @@ class Target(NamedTuple):
     login: Login
     trust: Trust
     others: tuple[Endpoint, ...] = ()  # the same listener on the other brokers
+    console: str = ""  # its URL, for Kavka's commands
 
     @property
     def encrypted(self) -> bool:
@@ -77,6 +78,8 @@ def java(target: Target) -> str:
             f"ssl.truststore.password={target.trust.password}",
             f"ssl.endpoint.identification.algorithm={check}",
         ]
+    if target.console:  # other clients reject unknown keys
+        lines.append(f"console.url={target.console}")
     return _escape_non_ascii("\n".join((*lines, "")))
 
 
