@@ -18,6 +18,7 @@ from kavka.management.problems import Problem
 from kavka.runtime.texts import tr
 
 _PATTERNS_MAX: Final = 20
+_LAG: Final = "messages_remained"
 
 
 class SchemeQuery(msgspec.Struct, forbid_unknown_fields=True):
@@ -38,14 +39,15 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
             401, "NOT_LOGGED_IN", tr("Authentication required: log in or send an API token")
         )
     sample = await app.metrics.sampler.sample()
+    if query.groups is not None or query.exclude_groups:
+        sample = sample._replace(values=_with_groups(sample.values, query))
+    lags = len(sample.values.get(_LAG, ()))
     if not is_open:
         allowed = await visibility(call)
         sample = sample._replace(
             reading=allowed.filter_reading(sample.reading),
             values=allowed.filter_values(sample.values),
         )
-    if query.groups is not None or query.exclude_groups:
-        sample = sample._replace(values=_with_groups(sample.values, query))
     siblings = broker_ids(app.config, app.broker_id)[1:]
     text = exposition(
         sample,
@@ -55,6 +57,7 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
         query.names,
         siblings,
         app.alarms.problems.current(),
+        hides_lag=len(sample.values.get(_LAG, ())) < lags,
     )
     return Response(text, media_type=None, headers={"content-type": CONTENT_TYPE})
 

@@ -42,10 +42,13 @@ def exposition(
     schemes: Iterable[str] | None = None,
     siblings: Sequence[int] = (),
     console_problems: Mapping[Kind, list[str]] | None = None,
+    *,
+    hides_lag: bool = False,
 ) -> str:
     """Render ``sample`` in the Prometheus text format, for the endpoint of broker ``local_id``.
 
     ``siblings`` are the other brokers of its machine, which have no endpoint of their own.
+    ``hides_lag`` says that the sample lacks some lag, which the user may not see.
     """
     reading, local_ids = sample.reading, (local_id, *siblings)
     is_controller = reading.controller in local_ids
@@ -56,6 +59,13 @@ def exposition(
         "Seconds since the metrics in this response were collected",
         (),
         [((), now - reading.at)],
+    )
+    writer.metric(
+        "kavka_lag_hidden",
+        "gauge",
+        "1 if some lag is left out because the scraping user may not describe its group or topic",
+        (),
+        [((), float(hides_lag))],
     )
     _health(writer, sample, console_problems or {})
     selected = set(schemes or NAMING_SCHEMES)
