@@ -10,6 +10,13 @@ groups:
         annotations:
           summary: "Metrics unavailable"
           description: "Check that the broker runs, and that the API token is valid."
+      - alert: KavkaLagHidden
+        expr: max by (job) (kavka_lag_hidden) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus may not see some lag"
+          description: "Allow the API token's user to describe those groups and topics, or leave the groups out with exclude_groups."
       - alert: KavkaZookeeperUnreachable
         expr: max by (job) (kavka_health_condition{condition="zookeeper_unreachable"}) == 1
         for: 0m

@@ -21,6 +21,7 @@ _SEVERITIES = {"critical": "critical", "major": "warning", "minor": "warning", "
 # Prometheus cannot tell a planned stop from a crash, so these wait for a restart to end.
 _RESTART_EFFECTS = ("broker_down", "no_controller", "offline_partitions", "under_min_isr")
 _RESTART_MINUTES = 2
+_HIDDEN_MINUTES = 5  # a group or topic that has just been deleted looks hidden too
 # In the summary, because a label would turn one outage into an alert for each broker.
 _DOWN_BROKERS = (
     "{{ range query (printf `max by (broker) (kavka_broker_down{job=%q}) == 1` $labels.job) }}"
@@ -42,6 +43,12 @@ def alerts() -> Iterator[Alert]:
     yield Alert(
         "KavkaScrapeFailing", 'up{job=~"kavka.*"} == 0', _RESTART_MINUTES, "critical",
         "Metrics unavailable", "Check that the broker runs, and that the API token is valid.",
+    )  # fmt: skip
+    yield Alert(
+        "KavkaLagHidden", "max by (job) (kavka_lag_hidden) == 1", _HIDDEN_MINUTES, "warning",
+        "Prometheus may not see some lag",
+        "Allow the API token's user to describe those groups and topics, or leave the groups out "
+        "with exclude_groups.",
     )  # fmt: skip
     for name, condition in CONDITIONS.items():
         if name == "producers_blocked":  # each of its causes has an alert

@@ -83,6 +83,8 @@ REMOTE = {
     f"listeners advertise SASL_SSL --address 1={PUBLIC}:9093": "",
     "listeners public --off": "",
     "tasks list": "admin",
+    "tokens create report": "kavka_",
+    "tokens list": "report",
     "doctor -g billing --console": "no active consumers",
 }
 """Command lines in the order in which they succeed, each with a part of its output."""
@@ -93,6 +95,7 @@ REJECTED = {
     "tasks wait none": "tasks list --context prod.properties",
     "tasks cancel none": "tasks list --context prod.properties",
     "tasks delete none": "tasks list --context prod.properties",
+    "tokens revoke none": "Token not found",
 }
 """Command lines that fail because of the server's response."""
 

@@ -158,7 +158,11 @@ LONG = "a long test"
 DOWNLOADS = "downloads packages"
 
 EXPECTED = {
-    "docs/monitoring.md": Expected(
+    "docs/monitoring.md": Expected(RUNNING),
+    "docs/monitoring.md#prometheus-with-a-login": Expected(
+        f"{SECURED}echo {PASSWORD} | kavka users set admin --config server.properties\n{START}"
+    ),
+    "docs/monitoring.md#alerting-rules": Expected(
         RUNNING,
         not_run={
             "curl -X PUT http://127.0.0.1:9999/api/v1/channels/on-call"

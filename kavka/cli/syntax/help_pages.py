@@ -14,7 +14,7 @@ from kavka.cli.syntax.vocabulary import NAMES, VERBS
 SECTIONS: Final = {
     "Run brokers": "serve cluster instance sweep",
     "Topics and records": "topics produce consume groups records schemas transactions configs",
-    "Security": "users acls certs listeners audit encrypt",
+    "Security": "users acls tokens certs listeners audit encrypt",
     "Operate a cluster": "doctor reassign elect capacity sizing tasks",
     "Move and back up data": "copy backup export import",
     "Inspect and repair storage": "scrub check salvage dump-log export-truncated overrides",

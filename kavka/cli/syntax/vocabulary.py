@@ -83,6 +83,6 @@ PRINTED: Final = {
 
 DESTRUCTIVE: Final = frozenset({
     "abort", "cancel", "delete", "delete-offsets", "forceTerminateTransaction", "prune", "recover",
-    "remove", "salvage", "unclean", "unregister",
+    "remove", "revoke", "salvage", "unclean", "unregister",
 })  # fmt: skip
 """Words that run only when spelled exactly."""
