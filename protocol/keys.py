@@ -168,6 +168,8 @@ PRIVATE: Final[Mapping[int, Api]] = {
         Api(30_015, "AppendDeadLetters", 0, None, None, None),
         Api(30_016, "ResumeDeadLetters", 0, None, None, None),
         Api(30_017, "TrimVolume", 0, None, None, None),
+        Api(30_018, "ReadStoredData", 0, None, None, None),
+        Api(30_019, "RestoreStoredData", 0, None, None, None),
     )
 }
 """Kavka's private APIs, whose keys are far above Kafka's.

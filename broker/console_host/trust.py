@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterable
+from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 from kavka.broker.security.authorization import (
@@ -30,6 +31,12 @@ def has_users(broker: "Broker") -> bool:
     """Return whether any password could be valid."""
     has_sasl = any(each.protocol.startswith("SASL_") for each in broker.config.listeners)
     return has_sasl or any(broker.authentication.users)
+
+
+def scram_digests(broker: "Broker", user: str) -> list[str]:
+    """Return the digests of a user's credentials, to which the console ties the user's logins."""
+    stored = broker.authentication.users.credentials(user).values()
+    return [sha256(each.stored_key).hexdigest() for each in stored]
 
 
 def is_from_cluster(broker: "Broker", request: "Request") -> bool:

@@ -18,6 +18,7 @@ from kavka.broker.cluster.peer_probe import probe_peers
 from kavka.broker.console_host.data import can_evaluate_alarms
 from kavka.broker.handlers.broker_rules import describe_rules
 from kavka.broker.health.inspections import inspect
+from kavka.broker.health.registry import inspect_registry
 from kavka.broker.security.authorization import (
     CLUSTER_NAME,
     Operation,
@@ -76,10 +77,11 @@ async def handle(
     if body.skip_disks:
         zookeeper = await _zookeeper_state(broker)
     else:
-        zookeeper, slow, _ = await asyncio.gather(
+        zookeeper, slow, _, _ = await asyncio.gather(
             _zookeeper_state(broker),
             broker.logs.directories.slow_paths(),
             broker.logs.key_manager.audit.refresh(),
+            inspect_registry(broker),
         )
     failures = [each.offline for each in broker.logs.directories if each.offline is not None]
     response = DescribeHealthResponse(

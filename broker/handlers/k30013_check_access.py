@@ -8,7 +8,7 @@ API to notice that a user's credentials have changed.
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from kavka.broker.console_host.trust import has_users, is_from_cluster
+from kavka.broker.console_host.trust import has_users, is_from_cluster, scram_digests
 from kavka.broker.security.authorization import Operation, Resource
 from kavka.broker.security.authorizer_factory import INTERNAL_PRINCIPAL
 from kavka.config.listeners import MANAGEMENT
@@ -58,8 +58,7 @@ def _digests(broker: "Broker", user: str) -> CheckAccessResponse:
     password = broker.authentication.console_jaas_users().get(user)
     if password is not None:
         return CheckAccessResponse(jaas_digest=sha256(password.encode()).hexdigest())
-    stored = broker.authentication.users.credentials(user).values()
-    return CheckAccessResponse(scram_digests=[sha256(c.stored_key).hexdigest() for c in stored])
+    return CheckAccessResponse(scram_digests=scram_digests(broker, user))
 
 
 def error_response(code: ErrorCode, body: CheckAccessRequest) -> CheckAccessResponse:

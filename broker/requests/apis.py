@@ -144,6 +144,8 @@ PRIVATE_HANDLERS: Final[dict[int, HandlerEntry]] = _table(
     (30_015, "k30015_append_dead_letters", 0, 0),
     (30_016, "k30016_resume_dead_letters", 0, 0),
     (30_017, "k30017_trim_volume", 0, 0),
+    (30_018, "k30018_read_stored_data", 0, 0),
+    (30_019, "k30019_restore_stored_data", 0, 0),
 )
 """The APIs that only the cluster's own principals and its administrators may call.
 

@@ -248,6 +248,13 @@ groups:
         annotations:
           summary: "Stored metadata invalid"
           description: "Set the quota or configs again. Or correct the znode, then restart the broker."
+      - alert: KavkaRegistryReadOnly
+        expr: max by (job) (kavka_health_condition{condition="registry_read_only"}) == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Schema registry cannot write"
+          description: "Correct the topic's config. Or stop the other writer, and send the registry PUT /mode?force=true with the body {\"mode\": \"READWRITE\"}."
       - alert: KavkaConsoleFailed
         expr: max by (job) (kavka_health_advice{condition="console_failed"}) == 1
         for: 1m

@@ -46,6 +46,7 @@ class Kind(StrEnum):
     SCRAPE_REJECTED = auto()
     RECORDS_LOST = auto()
     WRITES_FAILING = auto()
+    REGISTRY_READ_ONLY = auto()
 
 
 class StandingProblems:

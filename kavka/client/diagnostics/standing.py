@@ -79,6 +79,13 @@ MEANINGS: Final[Mapping[Kind, Meaning]] = {
         tr("Stored metadata invalid"),
         tr("Set the quota or configs again. Or correct the znode, then restart the broker."),
     ),
+    Kind.REGISTRY_READ_ONLY: Meaning(
+        tr("Schema registry cannot write"),
+        tr(
+            "Correct the topic's config. Or stop the other writer, and send the registry "
+            'PUT /mode?force=true with the body {"mode": "READWRITE"}.'
+        ),
+    ),
     Kind.CONSOLE_FAILED: Meaning(
         tr("Console crashed"), tr("Check the broker's log for the cause."), is_advice=True
     ),

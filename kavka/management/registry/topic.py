@@ -7,13 +7,14 @@ registry. A rejected write leaves nothing in the topic, so the topic stays valid
 compacted, or when a copy gives its records different offsets.
 
 The leader adds a header with the cluster id to each record. If the last record lacks that header,
-another registry or a mirror is writing to the topic, and this registry becomes read-only.
+another registry or a mirror is writing to the topic, and this registry becomes read-only. The
+exception is the last record that a whole restore has written, which the restore has marked.
 """
 
 import asyncio
 from base64 import urlsafe_b64decode
 from collections.abc import Hashable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Final
 
 import msgspec
@@ -30,6 +31,7 @@ from kavka.management.registry.highest_ids import HighestIds
 from kavka.management.registry.records import Record
 from kavka.management.registry.state import State
 from kavka.management.registry.store import OutcomeUnknown, TemporaryFailure
+from kavka.management.store import Store
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.messages.k30012_append_schemas import (
@@ -40,6 +42,7 @@ from kavka.protocol.messages.k30012_append_schemas import (
     AppendSchemasResponse,
     SchemaRecord,
 )
+from kavka.protocol.messages.k30018_read_stored_data import RESTORES, takeover_mark
 from kavka.protocol.records.record import Record as FetchedRecord
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
@@ -59,6 +62,10 @@ _TEMPORARY: Final = RETRIABLE_ERRORS | {
 }
 
 
+class _Mark(msgspec.Struct):
+    """An entry that says everything with its name."""
+
+
 class TopicStore:
     """The :class:`Store` that keeps the registry's records in the topic ``_schemas``."""
 
@@ -74,6 +81,7 @@ class TopicStore:
         self._reader = reader
         self._writer = writer
         self._ids = ids
+        self._restores = Store(reader, RESTORES, _Mark)
         self._own_header = WRITER_HEADER, cluster_id.encode()
         self._replication_factor = replication_factor
         self._leader = -1
@@ -114,7 +122,17 @@ class TopicStore:
                 await self._read_more()
             if partitions > 1 and not self._has_own_records:
                 await self._require_empty(range(1, partitions))
+            if self.is_foreign:
+                await self._accept_restore()
             self.is_loaded = True
+
+    async def _accept_restore(self) -> None:
+        """Take the topic over, if it ends where a whole restore has left it."""
+        position = self.position
+        with suppress(KafkaError, BrokerUnavailable):  # reading goes on without ZooKeeper
+            is_marked = await self._restores.get(takeover_mark(*position)) is not None
+            if is_marked and not await self._has_rival() and position == self.position:
+                self.is_foreign = False
 
     async def recall_ids(self) -> None:
         await self._ids.load()
