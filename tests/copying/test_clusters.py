@@ -263,6 +263,9 @@ def test_a_backup_of_kafka_needs_to_see_all_that_it_should_hold(
         assert copy(*arguments)["groups"] == ["billing"]
         assert "permission-check" not in must(old, "topics --list")
 
+        must(old, "configs --alter --broker-defaults --add-config log.retention.ms=7200000")
+        wait_for("the setting", lambda: copy(*arguments)["stored"] == {"broker settings": 1})
+
 
 @pytest.mark.java
 def test_old_message_formats_are_copied_from_kafka_1_1(
@@ -301,6 +304,21 @@ def test_kills_in_the_middle_of_a_partition_lose_and_repeat_nothing(
         cluster.leader("bulk").kill()
         assert process.wait(300) == 0
     assert read(cluster, "bulk") == read(old, "bulk")
+
+
+def test_each_broker_gets_its_settings_back(
+    cluster: Cluster, zookeeper: ZooKeeper, tmp_path: Path
+) -> None:
+    backup, nodes = tmp_path / "backup", (1, 2, 3)
+    for node in nodes:
+        must(cluster, f"configs --alter --broker {node} --add-config max.connections={node}000")
+    copy(cluster, backup)
+    (tmp_path / "new").mkdir()
+    with running_cluster(zookeeper, tmp_path / "new") as new:
+        assert copy(backup, new)["stored"] == {"broker settings": 3}
+        for node in nodes:
+            assert f"max.connections={node}000" in must(new, f"configs --describe --broker {node}")
+        assert copy(new, backup)["snapshot"] == 2
 
 
 def test_a_deleted_topic_is_restored_with_its_group(

@@ -12,6 +12,7 @@ from kavka.client.consumer.batches import split_batches
 from kavka.client.copy import backup, backup_run, copier, prune, store
 from kavka.client.copy.batches import origin_of
 from kavka.client.copy.concurrency import ReadBudget
+from kavka.client.copy.lineage import Lineage
 from kavka.client.copy.model import Access, Extent, TopicState
 from kavka.client.copy.restore import Choice
 from kavka.protocol.messages.k01_fetch import PartitionData
@@ -147,7 +148,7 @@ def source(request, monkeypatch):
 
 
 def back_up(source, directory):
-    with backup.write_backup(directory, source.cluster_id, dry_run=False) as side:
+    with backup.write_backup(directory, Lineage(source.cluster_id), dry_run=False) as side:
         run = backup_run.BackupRun(source, side, EVERYTHING)
         with suppress(Killed):
             asyncio.run(run.run(pytest.fail))

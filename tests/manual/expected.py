@@ -233,6 +233,30 @@ EXPECTED = {
             )
         },
     ),
+    "docs/copy.md#replace-a-lost-machine": Expected(
+        f"""
+mkdir /var/lib/kavka
+cat > server.properties <<END
+listeners=SASL_SSL://:9093
+advertised.listeners=SASL_SSL://kafka.example.org:9093
+log.dirs=/var/lib/kavka
+authorizer.class.name=kafka.security.authorizer.AclAuthorizer
+super.users=User:admin
+END
+kavka certs generate --host kafka.example.org --config server.properties --user admin > /dev/null
+cat certs/server.tls.properties >> server.properties
+{PASSWORD_INTO_SETTINGS}
+kavka users set admin --config server.properties
+systemctl start kavka
+echo Nests-in-9-chimneys | kavka users set alice --context admin.properties
+seq 30 | kavka produce orders --context admin.properties
+""",
+        by_hand={
+            "kavka users set admin --config server.properties": (
+                "systemctl stop kavka; find /var/lib/kavka -mindepth 1 -delete"
+            )
+        },
+    ),
     "docs/cluster.md": Expected(
         until_ctrl_c={"kavka cluster up --brokers 3": "The cluster is ready"},
         by_hand={

@@ -7,9 +7,10 @@ from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
 from kavka.client.consumer.batches import Fetched
-from kavka.client.copy import configs
+from kavka.client.copy import configs, stored_backup
 from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.batches import cleaned_offset
+from kavka.client.copy.cluster import ClusterSide
 from kavka.client.copy.copier import Copier, Options
 from kavka.client.copy.manifest import Group, Span, Topic
 from kavka.client.copy.model import (
@@ -26,6 +27,8 @@ from kavka.client.copy.model import (
 )
 from kavka.client.copy.partition import Pair
 from kavka.client.copy.store import file_name
+from kavka.client.copy.stored import SUBJECT
+from kavka.client.copy.stored_access import is_denial
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
 
@@ -68,6 +71,9 @@ class BackupRun(Copier):
         await super()._pass()
         for error in self._unmatched:
             self._fail("Selection", error)
+        if self._options.mode != "verify":
+            with self._isolated(SUBJECT):
+                await self._take_stored()
         if self._options.mode == "copy":
             self._report_damage()
             self._backup.finish(map(self._renamed, self._failed), self.report.errors)
@@ -266,6 +272,28 @@ class BackupRun(Copier):
                         lines.append(f"{store.damage[name]}. Not repaired: {defect.describe(tp)}")
 
     # -- the snapshot -----------------------------------------------------------------------
+
+    async def _take_stored(self) -> None:
+        """Give the snapshot what users have stored. It keeps the earlier items if that fails."""
+        options, source, snapshot = self._options, self._source, self._backup.snapshot
+        if options.topic_patterns and not options.with_access and options.cipher is None:
+            return
+        if isinstance(source, BackupSide):
+            snapshot.stored = source.snapshot.stored
+        elif isinstance(source, ClusterSide) and self._takes_snapshot:  # not in each pass
+            try:
+                snapshot.stored = await stored_backup.take(
+                    source.stored, snapshot.stored, options.cipher, self.report
+                )
+            except KafkaError as error:
+                if not is_denial(error):
+                    raise
+                if options.with_access is not False:
+                    raise CopyError(
+                        "the source's user needs DescribeConfigs on the cluster. To leave them "
+                        "out, pass --no-acls"
+                    ) from None
+                self._note(f"{SUBJECT}, which the source's user may not read.")
 
     async def _copy_groups(
         self, groups: Mapping[str, GroupState | Exception], pairs: Mapping[TopicPartition, Pair]

@@ -16,6 +16,7 @@ from typing import Any, Final, Literal
 import msgspec
 
 from kavka.client.copy.model import Access, Commit, CopyError, Defect
+from kavka.client.copy.stored import Stored
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.topics import topic_name_problem
 from kavka.runtime.atomic_file import PRIVATE, write_file
@@ -118,12 +119,13 @@ class Snapshot(msgspec.Struct):
     failed_topics: list[str] = []
     errors: list[str] = []
     end_ms: int = 0  # the run saw the source between ``time_ms`` and this time; 0 in version 0.6
+    stored: Stored = msgspec.field(default_factory=Stored)
 
 
 class Manifest(msgspec.Struct):
     """The content of a backup."""
 
-    cluster_id: str
+    cluster_id: str  # of the source, or of the cluster that has replaced it
     serial: int = 0  # the last number that was given to a generation or a file
     generations: dict[int, Generation] = {}  # oldest first
     snapshots: dict[int, int] = {}  # the times of those that have a file, by id

@@ -19,6 +19,7 @@ class Report(msgspec.Struct):
     groups: list[str] = []
     acls: int = 0
     quotas: int = 0
+    stored: dict[str, int] = {}  # the numbers of settings, users, tokens and so on
     lag: int = 0  # of all topics when the pass began
     not_copied: list[str] = []  # normal events, each with what to do about it
     lost: list[str] = []  # what the target should have and lacks; only --allow-loss accepts it

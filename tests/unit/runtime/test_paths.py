@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from kavka.client.copy import backup
+from kavka.client.copy.lineage import Lineage
 from kavka.management.instances import zookeeper
 from kavka.management.instances.home import Home
 from kavka.runtime import paths
@@ -50,12 +51,12 @@ def test_an_error_is_no_answer(test, tmp_path, monkeypatch):
 
 def test_an_unreadable_backup_is_not_taken_for_a_new_one(tmp_path, monkeypatch):
     directory = tmp_path / "backup"
-    with backup.write_backup(directory, "cluster", dry_run=False):
+    with backup.write_backup(directory, Lineage("cluster"), dry_run=False):
         pass
     make_unreadable(directory, monkeypatch)
     with (
         pytest.raises(OSError, match="Input/output error"),
-        backup.write_backup(directory, "another cluster", dry_run=True),
+        backup.write_backup(directory, Lineage("another cluster"), dry_run=True),
     ):
         pass
 
