@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kavka.client.copy import copier
+from kavka.client.copy import backup_run, copier
 from tests.copying.helpers import (
     bounds,
     copy,
@@ -82,6 +82,23 @@ def test_a_migration_may_be_repeated_nightly_but_not_after_tombstones_expire(
     compact_again(new, topic)
     after(48)
     assert "tombstones" in refusal(new, old, "--topic", topic)
+
+
+def test_a_nightly_backup_of_a_compacted_topic_may_be_late(
+    new: BrokerProcess, topic: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def after(hours: int) -> None:
+        compact_again(new, topic)
+        monkeypatch.setattr(backup_run, "now_ms", lambda: int(time.time() * 1000) + hours * HOUR_MS)
+
+    fill(new, topic, *COMPACTED)
+    copy(new, tmp_path, "--topic", topic)
+    after(25)
+    assert not copy(new, tmp_path, "--topic", topic)["lost"]
+    after(48)
+    assert "tombstones" in refusal(new, tmp_path, "--topic", topic)
+    after(25)
+    copy(new, tmp_path, "--topic", topic)
 
 
 def test_until_counts_the_older_records_behind_its_cut(

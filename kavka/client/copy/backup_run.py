@@ -188,7 +188,7 @@ class BackupRun(Copier):
             return fetched
         generation, is_repair = self._backup.generation(tp.topic), start < end
         since = generation.finished.time_ms if generation.finished else generation.time_ms
-        is_late = now_ms() - since > int(pair.topic.configs["delete.retention.ms"])
+        is_late = configs.outlasts_tombstones(pair.topic, now_ms() - since)
         if (is_late or is_repair) and cleaned_offset(fetched, start) is not None:
             defect = Defect("tombstones", min(start, end), stop)
             self._backup.partition(tp).add_defect(defect)
