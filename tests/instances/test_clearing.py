@@ -1,5 +1,7 @@
 """The deletion of an instance's files, beside the user's and its supervisor's."""
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -195,3 +197,28 @@ def test_a_repeated_delete_resumes_an_interrupted_one(has_erased_the_data, folde
     done = delete(folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert files_in(folder.home.path) == [".lock", JOURNAL]
+
+
+ERASING_SUPERVISOR = """
+import fcntl, os, signal
+signal.pthread_sigmask(signal.SIG_BLOCK, signals := {signal.SIGHUP, signal.SIGUSR1})
+with open("supervisor.pid", "w") as file:
+    fcntl.flock(file, fcntl.LOCK_EX)
+    print(os.getpid(), file=file, flush=True)
+    print(flush=True)
+    if signal.sigwait(signals) == signal.SIGHUP:
+        os.unlink("company.key")
+"""
+
+
+def test_a_supervisor_that_would_erase_everything_gets_no_deletion(folder):
+    """That of 1.0.0 does, and keeps running after an upgrade of the package."""
+    put(folder.path, "company.key")
+    command = [sys.executable, "-c", ERASING_SUPERVISOR]
+    with subprocess.Popen(command, cwd=folder.path, stdout=subprocess.PIPE) as earlier:
+        earlier.stdout.readline()
+        try:
+            assert delete(folder).returncode == 0
+        finally:
+            earlier.kill()
+    assert files_in(folder.path) == ["company.key"]

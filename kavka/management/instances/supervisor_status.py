@@ -1,5 +1,6 @@
 """Helpers that find, start or wake an instance's supervisor process, and follow its progress."""
 
+import asyncio
 import os
 import subprocess
 import time
@@ -28,6 +29,7 @@ The next supervisor then adopts those processes.
 
 _POLL_SECONDS: Final = 0.1
 _STARTUP_SECONDS: Final = 5.0  # time for a supervisor to start, even on a busy host
+_HAND_OVER_SECONDS: Final = 30.0
 _TRIES: Final = 3
 
 
@@ -70,6 +72,28 @@ def wake(folder: Folder) -> None:
         start(folder)
     else:
         process.signal(WAKE)
+
+
+def dismiss(folder: Folder) -> None:
+    """End the instance's supervisor, if any, but not its brokers. Raises InstanceError. *Blocks.*
+
+    The next :func:`wake` then starts a supervisor of this version.
+    """
+    process = find(folder.path / f"{SUPERVISOR}.pid")
+    if process is None:
+        return
+    require_usable_by_owner(folder)
+    process.signal(HAND_OVER)
+    try:
+        asyncio.run(asyncio.wait_for(process.ended(), _HAND_OVER_SECONDS))
+    except TimeoutError:
+        raise InstanceError(
+            tr(
+                "%(name)s is already supervised by process %(pid)s",
+                name=folder.path.name,
+                pid=process.pid,
+            )
+        ) from None
 
 
 def start(folder: Folder) -> None:
