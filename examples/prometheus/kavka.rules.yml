@@ -16,7 +16,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Prometheus may not see some lag"
-          description: "Allow the API token's user to describe those groups and topics, or leave the groups out with exclude_groups."
+          description: "Allow the API token's user to describe all groups and topics."
       - alert: KavkaZookeeperUnreachable
         expr: max by (job) (kavka_health_condition{condition="zookeeper_unreachable"}) == 1
         for: 0m

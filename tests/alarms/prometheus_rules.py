@@ -47,8 +47,7 @@ def alerts() -> Iterator[Alert]:
     yield Alert(
         "KavkaLagHidden", "max by (job) (kavka_lag_hidden) == 1", _HIDDEN_MINUTES, "warning",
         "Prometheus may not see some lag",
-        "Allow the API token's user to describe those groups and topics, or leave the groups out "
-        "with exclude_groups.",
+        "Allow the API token's user to describe all groups and topics.",
     )  # fmt: skip
     for name, condition in CONDITIONS.items():
         if name == "producers_blocked":  # each of its causes has an alert

@@ -117,7 +117,8 @@ def test_a_token_says_that_it_gets_no_lag_until_it_has_its_acls(admin, monkeypat
     token = must(f"tokens create scraper --days 2 {login}").strip()
     wait_for("the sign", lambda: "\nkavka_lag_hidden 1" in scrape(admin, token))
     assert "billing" not in scrape(admin, token)
-    assert "\nkavka_lag_hidden 0" in scrape(admin, token, "?exclude_groups=billing")
+    for guess in ("groups=b*", "groups=x*", "exclude_groups=b*"):  # would reveal the group's name
+        assert "\nkavka_lag_hidden 1" in scrape(admin, token, f"?{guess}")
 
     must("acls add --allow-principal User:prometheus --operation Describe --topic * --group *")
     wait_for("the lag", lambda: 'lag_sum{consumergroup="billing"' in scrape(admin, token))

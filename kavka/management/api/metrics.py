@@ -39,8 +39,6 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
             401, "NOT_LOGGED_IN", tr("Authentication required: log in or send an API token")
         )
     sample = await app.metrics.sampler.sample()
-    if query.groups is not None or query.exclude_groups:
-        sample = sample._replace(values=_with_groups(sample.values, query))
     lags = len(sample.values.get(_LAG, ()))
     if not is_open:
         allowed = await visibility(call)
@@ -48,6 +46,10 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
             reading=allowed.filter_reading(sample.reading),
             values=allowed.filter_values(sample.values),
         )
+    # Before the user's patterns apply, or they could spell out the name of a hidden group.
+    hides_lag = len(sample.values.get(_LAG, ())) < lags
+    if query.groups is not None or query.exclude_groups:
+        sample = sample._replace(values=_with_groups(sample.values, query))
     siblings = broker_ids(app.config, app.broker_id)[1:]
     text = exposition(
         sample,
@@ -57,7 +59,7 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
         query.names,
         siblings,
         app.alarms.problems.current(),
-        hides_lag=len(sample.values.get(_LAG, ())) < lags,
+        hides_lag=hides_lag,
     )
     return Response(text, media_type=None, headers={"content-type": CONTENT_TYPE})
 
