@@ -46,7 +46,16 @@ def test_large_segments_are_named_wherever_the_policy_is_set(broker) -> None:
     create(broker, "orders", **{"segment.ms": "604800001"})
     assert not send(broker, "orders", 3000).errors
     assert WARNING in Browser(broker.console).get("/capacity").text
-    for command in ("capacity show", "capacity policy time_base"):
-        assert WARNING in cli.run(*command.split(), "--console", broker.console).stderr
+
+    def capacity(line: str):
+        return cli.run("capacity", *line.split(), "--console", broker.console)
+
+    assert WARNING in capacity("show").stderr
+    refused = capacity("policy time_base")
+    assert refused.returncode == 1 and WARNING in refused.stderr
+    assert "produce_reject" in capacity("show").stdout
+    accepted = capacity("policy time_base --allow-loss")
+    assert accepted.returncode == 0 and WARNING in accepted.stderr
+    assert capacity("policy time_base").returncode == 0  # it changes nothing
     assert WARNING in cli.kavka(broker, SET_POLICY).stderr
     wait_for("the broker's warning", lambda: "far beyond the oldest tenth" in broker.log())
