@@ -140,7 +140,8 @@ def test_delete_leaves_only_the_users_file_of_a_used_instance_and_names_it(tmp_p
         client = java_client_file(folder.path, folder.read())
         client.write_text(client.read_text().replace("*" * 10, PASSWORD))
         must("topics create payments --context orders")
-        must(f"export --topic payments --output {folder.path / 'payments.jsonl'} --context orders")
+        monkeypatch.setenv("KAVKA_COMMAND_CONFIG", str(client))  # it names the console
+        must(f"export --topic payments --output {folder.path / 'payments.jsonl'}")
         done = delete(folder)
         assert done.returncode == 0
         assert done.stderr == f"Kept {folder.path / 'payments.jsonl'}, which Kavka did not create\n"

@@ -18,7 +18,7 @@ from kavka.client.admin.certificates import describe
 from kavka.config.properties import PropertiesError, decode, parse, render
 from kavka.management.instances import managed
 from kavka.management.instances.errors import InstanceError
-from kavka.management.instances.instance import Instance, Node
+from kavka.management.instances.instance import LOOPBACK, Instance, Node
 from kavka.management.instances.process import working_directory
 from kavka.runtime import children, paths
 from kavka.runtime.atomic_file import PRIVATE, write_file
@@ -126,7 +126,9 @@ async def make_certificates(folder: Path, instance: Instance) -> None:
     assert instance.user is not None
     draft = folder / _DRAFT
     listener = f"SASL_SSL://{instance.host}:{instance.nodes[0].clients}"
-    write_file(draft, f"listeners={listener}\nmanagement.listener=\n".encode())
+    # A managed instance's client files are rewritten, and get the console if it can be reached.
+    console = "" if instance.is_managed else f"{LOOPBACK}:{instance.nodes[0].console}"
+    write_file(draft, f"listeners={listener}\nmanagement.listener={console}\n".encode())
     hosts = managed.possible_hosts(instance) if instance.is_managed else [instance.host]
     if instance.work is not None and instance.work.public_host is not None:
         hosts.append(instance.work.public_host)
