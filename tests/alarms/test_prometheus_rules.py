@@ -37,6 +37,8 @@ def test_each_rule_fires_and_resolves(promtool: str, tmp_path: Path) -> None:
     with running_broker(tmp_path / "data", console) as broker:
         lines = Browser(broker.console).get("/metrics").text.splitlines()
     series = [{"series": 'up{job="kavka"}', "values": "1+0x4 0+0x4 1+0x4"}]
+    assert any(line.startswith("kavka_lag_hidden 0") for line in lines)
+    series.append({"series": 'kavka_lag_hidden{job="kavka"}', "values": "0+0x1 1+0x7 0+0x4"})
     for line in lines:
         if line.startswith(("kavka_health_", "kavka_broker_down", "dms_broker_")):
             bad = 100 if line.startswith("dms_") else 1
