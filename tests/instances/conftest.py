@@ -1,7 +1,6 @@
 """Fixtures for instances with real brokers."""
 
 import asyncio
-import shutil
 from collections.abc import Collection, Iterator
 
 import pytest
@@ -38,7 +37,7 @@ def created(home: Home, name: str, brokers: int, max_brokers: int = 1) -> Folder
 
 
 def end_all(home: Home, keep: Collection[str] = ()) -> None:
-    """Delete every instance whose id is not in ``keep``, and check that no process is left."""
+    """Delete every instance whose id is not in ``keep``, and check that nothing of it is left."""
     processes = [
         process
         for path in home.path.glob("*/*.pid")
@@ -56,7 +55,6 @@ def end_all(home: Home, keep: Collection[str] = ()) -> None:
             undoing = operations.recover_extension(folder, Operation.UNDO, "me")
             list(supervisor_status.progress(folder, undoing))
         list(supervisor_status.progress(folder, operations.submit(folder, Operation.DELETE, "me")))
-        shutil.rmtree(folder.path, ignore_errors=True)  # what the test has put there
     for process in processes:
         asyncio.run(asyncio.wait_for(process.ended(), 60))
     expected = {".lock", JOURNAL, *keep}

@@ -153,7 +153,7 @@ def test_an_existing_instance_gets_a_public_address_and_grows(home):
 
 
 @pytest.mark.long
-def test_a_public_address_admits_no_barred_user(home):
+def test_a_public_address_admits_no_barred_user(home, tmp_path):
     folder = create(home, brokers=1)
     context = ("--context", str(java_client_file(folder.path, folder.read())))
     public = client_settings.public_directory(folder.path) / "java-client.properties"
@@ -167,9 +167,11 @@ def test_a_public_address_admits_no_barred_user(home):
         assert "orders" in run("topics", "list", "--context", str(public)).stdout
         of_bob = public.with_name("bob.properties")
         of_bob.write_text(public.read_text().replace("alice", "bob"))
-        return run("topics", "list", "--context", str(of_bob)).stdout
+        listed = run("topics", "list", "--context", str(of_bob)).stdout
+        of_bob.unlink()
+        return listed
 
-    password = folder.path / "password"
+    password = tmp_path / "password"
     password.write_text(PASSWORD)
     for command in (
         "topics create orders",

@@ -74,7 +74,7 @@ def test_a_single_broker_works_as_before_and_can_be_scaled_again(home):
     (folder.path / "broker-2.notes").write_text("mine")
     with failed_scaling(folder, 3):
         succeeds(command(folder, "extend shop --undo"))
-    assert (folder.path / "broker-2.notes").exists()
+    (folder.path / "broker-2.notes").unlink()  # it is still there
     succeeds(client(folder, "topics create after"))
     succeeds(client(folder, "produce after --value one"))
     read = client(folder, "consume after --group billing --from-beginning --max-messages 1")
@@ -112,7 +112,7 @@ def test_the_printed_commands_lead_out_if_a_new_broker_has_replicas(home, tmp_pa
     succeeds(command(folder, "freeze shop"))
 
 
-def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(home):
+def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(home, tmp_path):
     folder = created(home, "shop", brokers=2, max_brokers=4)
     with failed_scaling(folder, 4):
         succeeds(client(folder, "topics create orders.eu --replica-assignment 3"))
@@ -127,7 +127,7 @@ def test_the_printed_commands_lead_out_if_only_a_dead_broker_has_a_partition(hom
             return "some partitions of orders.eu." in error and error
 
         wait_for("the loss", refusal)
-        plan = folder.path / "too-late.json"  # a move that cannot end
+        plan = tmp_path / "too-late.json"  # a move that cannot end
         plan.write_text(
             '{"version":1,"partitions":[{"topic":"orders.eu","partition":0,"replicas":[1]}]}'
         )
