@@ -10,7 +10,7 @@ from kavka.client.admin.offsets import Offset, delete_records, list_offsets
 from kavka.client.admin.topics import describe_topics
 from kavka.client.connection import ClusterClient
 from kavka.client.consumer.batches import Fetched
-from kavka.client.consumer.fetcher import fetch
+from kavka.client.consumer.fetcher import PARTITION_FETCH_BYTES, fetch
 from kavka.client.errors import error_for_code, unwrap
 from kavka.client.internal_topics import Action, require_allowed
 from kavka.client.routing import send_to_leaders
@@ -28,6 +28,7 @@ from kavka.runtime.texts import tr
 
 _NO_OFFSET: Final = -1  # from ListOffsets, if no record has the requested time or a later one
 _PRESENT_MS: Final = 10_000  # a caller's "now" can be this old, as it connects first
+_FIRST_FETCH_BYTES: Final = 4096  # small, since a broker fills it up with records that stay
 _UNREADABLE: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE)
 """The errors of a fetch that must not prevent a deletion."""
 
@@ -188,9 +189,13 @@ async def _last_timestamps(
     timestamps: dict[TopicPartition, int | KafkaError] = {}
     windows = {tp: each[-1:] for tp, each in offsets.items()}
     positions = {tp: each.start for tp, each in windows.items()}
+    cut_off: dict[TopicPartition, int] = {}  # the size of a batch that did not fit
+    usual_bytes = _FIRST_FETCH_BYTES
     while positions:
         stops = {tp: windows[tp].stop for tp in positions}
-        results = await fetch(cluster, positions, stops=stops)
+        sizes = {tp: cut_off.get(tp, usual_bytes) for tp in positions}
+        results = await fetch(cluster, positions, stops=stops, partition_bytes=sizes)
+        usual_bytes = min(4 * usual_bytes, PARTITION_FETCH_BYTES)  # Kafka sends no part of a batch
         following = {}
         for tp in results:
             window = windows[tp]
@@ -202,6 +207,10 @@ async def _last_timestamps(
                 continue
             if timestamp is not None:
                 timestamps[tp] = timestamp
+            if fetched.next_offset > positions[tp]:
+                cut_off.pop(tp, None)
+            elif fetched.next_batch_bytes:
+                cut_off[tp] = fetched.next_batch_bytes
             if fetched.next_offset < window.stop:  # a response may lack room for all batches
                 following[tp] = fetched.next_offset
             elif tp not in timestamps and window.start > offsets[tp].start:

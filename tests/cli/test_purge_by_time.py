@@ -12,6 +12,7 @@ from aiokafka import AIOKafkaProducer
 from kavka.cli.connection import ConnectionOptions
 from kavka.client import purge
 from kavka.client.consumer.batches import Fetched
+from kavka.client.consumer.fetcher import fetch
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.records.batch import NO_TIMESTAMP, Record, build_batch
 from kavka.protocol.topics import TopicPartition
@@ -164,3 +165,31 @@ def test_records_that_a_new_leader_does_not_serve_yet_do_not_count_as_old(
         lambda cluster: purge.purge_topic(cluster, "lagging", before_time=now - HOUR_MS)
     )
     assert results[0].code is ErrorCode.OFFSET_NOT_AVAILABLE
+
+
+def test_the_check_fetches_little_of_the_records_that_stay(
+    broker: BrokerProcess, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sizes = []
+
+    async def measured(*arguments, **options):
+        results = await fetch(*arguments, **options)
+        sizes.extend(len(each.data) for each in results.values())
+        return results
+
+    def large_batch(timestamp: int, size: int) -> bytes:
+        return build_batch([Record(0, timestamp, None, bytes(size))], base_offset=0)
+
+    now = int(time.time() * 1000)
+    with WireClient(broker.port) as client:
+        client.create_topics("busy", partitions=4)
+        for partition, timestamp in enumerate([now - 600_000] * 3 + [NO_TIMESTAMP]):
+            client.produce("busy", large_batch(timestamp, 50_000), partition=partition)
+            client.produce("busy", large_batch(now, 900_000), partition=partition)
+    monkeypatch.setattr(purge, "fetch", measured)
+    results = run_admin(
+        broker, lambda cluster: purge.purge_topic(cluster, "busy", before_time=now - 300_000)
+    )
+    assert [results[index] for index in range(3)] == [range(1)] * 3
+    assert "have no timestamps" in str(results[3])
+    assert sum(sizes) < 300_000
