@@ -122,14 +122,20 @@ def consumer_properties(values: Mapping[str, str]) -> ConsumerProperties:
     )
 
 
+def partitioner_class(values: Mapping[str, str]) -> str:
+    """Return ``partitioner.class`` without its package. Raises ConfigError for a custom class."""
+    name = values.get("partitioner.class", "").rpartition(".")[2]
+    if name and name not in _PARTITIONERS:
+        raise invalid("partitioner.class", values["partitioner.class"], _NEEDS_JVM)
+    return name
+
+
 def producer_properties(values: Mapping[str, str]) -> ProducerProperties:
     """Parse the properties of a producer. Raises ConfigError."""
     _refuse_plugins(values)
     if name := values.get("transactional.id"):
         raise invalid("transactional.id", name, "The console producer does not use transactions")
-    partitioner = values.get("partitioner.class", "").rpartition(".")[2]
-    if partitioner and partitioner not in _PARTITIONERS:
-        raise invalid("partitioner.class", values["partitioner.class"], _NEEDS_JVM)
+    partitioner = partitioner_class(values)
     acks = values.get("acks", "all").lower()
     OneOf("all", "-1", "0", "1").check("acks", acks)
     retries = _get(values, "retries", 3, _INT32)  # the default of Kafka's console producer

@@ -100,3 +100,29 @@ def test_a_retention_that_the_user_may_not_read_is_taken_for_the_default(tmp_pat
         assert refused.returncode == 1 and "DescribeConfigs" in refused.stderr
         kavka(broker, f"import {topic} --input {saved(tmp_path, [days_ago(2)])}").check_returncode()
         assert kavka(broker, f"records offsets {topic}").stdout == f"{topic}:0:1\n"
+
+
+def test_keys_count_for_the_partition_that_gets_them(broker: BrokerProcess, tmp_path: Path) -> None:
+    kavka(broker, "topics create skewed -p 4 --config retention.bytes=1000").check_returncode()
+    refused = kavka(broker, f"import skewed --input {saved(tmp_path, [days_ago(1)] * 20)}")
+    assert refused.returncode == 1 and "Raise retention.bytes" in refused.stderr
+    spread = tmp_path / "spread.csv"
+    spread.write_text("key,value\n" + "".join(f"{key},{'v' * 100}\n" for key in range(20)))
+    kavka(broker, f"import skewed --input {spread}").check_returncode()
+
+
+@pytest.mark.parametrize(
+    ("name", "partitions", "is_refused"),
+    [("org.example.ByTenant", 2, True), ("org.example.ByTenant", 1, False), ("", 2, False)],
+)
+def test_keys_are_not_placed_for_a_custom_partitioner(
+    broker: BrokerProcess, tmp_path: Path, name: str, partitions: int, is_refused: bool
+) -> None:
+    topic = f"custom-{next(_NUMBERS)}"
+    kavka(broker, f"topics create {topic} -p {partitions}").check_returncode()
+    client = tmp_path / "client.properties"
+    client.write_text(f"partitioner.class={name}\n")
+    line = f"import {topic} --input {saved(tmp_path, [days_ago(1)])} --command-config {client}"
+    done = kavka(broker, line)
+    assert (done.returncode, "partitioner.class" in done.stderr) == (is_refused, is_refused)
+    assert len(read(broker, topic)) == (0 if is_refused else 1)

@@ -18,13 +18,11 @@ class Contents:
 
     def __init__(self) -> None:
         self.count = 0
-        self.has_keys_to_place = False
-        self.sizes: Counter[int | None] = Counter()  # in bytes, by the partition in the file
+        self.sizes: Counter[int | None] = Counter()  # in bytes, by partition; None is any of them
         self.timestamps: tuple[int, int] | None = None  # the oldest and the newest
 
     def add(self, partition: int | None, record: ProducerRecord, size: int) -> None:
         self.count += 1
-        self.has_keys_to_place |= partition is None and record.key is not None
         self.sizes[partition] += size
         timestamp = record.timestamp
         if timestamp is not None and timestamp >= 0:
