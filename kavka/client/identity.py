@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kavka.client.admin import topics
+from kavka.client.connection import ClusterClient
 from kavka.client.settings import ClientSettings, open_cluster
 from kavka.config.option import ConfigError
 from kavka.protocol.errors import KafkaError, MalformedFrame
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
     from kavka.client.registry.transport import Transport
 
 _SECONDS: Final = 3.0
+_NO_RESPONSE: Final = (BrokerUnavailable, ConfigError, KafkaError, MalformedFrame, OSError)
 
 
 class Probe(NamedTuple):
@@ -35,16 +38,41 @@ def ids_differ(one: str | None, other: str | None) -> bool:
 async def probe_brokers(settings: ClientSettings) -> str | None:
     """Return the cluster id of the bootstrap servers, or None if they do not report it soon."""
     async with open_cluster(settings) as cluster:
-        with suppress(BrokerUnavailable, ConfigError, KafkaError, MalformedFrame, OSError):
+        with suppress(*_NO_RESPONSE):
             async with asyncio.timeout(_SECONDS):
                 await cluster.brokers()
         return cluster.cluster_id
 
 
+class Identity(NamedTuple):
+    """The facts that tell a cluster from others. Containers often share a sample's cluster id."""
+
+    cluster_id: str = ""
+    marks: frozenset[object] = frozenset()  # broker addresses and topic ids
+
+    def is_same(self, other: Identity) -> bool:
+        """Return whether both are one cluster."""
+        return self.cluster_id == other.cluster_id and bool(self.marks & other.marks)
+
+
+async def identify(cluster: ClusterClient) -> Identity:
+    """Return a cluster's identity, as far as the user may see it. Raises KafkaError."""
+    response = await topics.metadata(cluster)
+    addresses = {(each.host, each.port) for each in response.brokers}
+    topic_ids = {each.id for each in topics.topics_of(response) if each.id}
+    return Identity(response.cluster_id or "", frozenset({*addresses, *topic_ids}))
+
+
 async def are_one_cluster(one: ClientSettings, other: ClientSettings) -> bool:
-    """Return whether both lists of bootstrap servers soon report the same cluster id."""
-    its_id = await probe_brokers(one)
-    return its_id is not None and its_id == await probe_brokers(other)
+    """Return whether both lists of bootstrap servers soon prove to be of one cluster."""
+    identities = []
+    for settings in (one, other):
+        try:
+            async with open_cluster(settings) as cluster, asyncio.timeout(_SECONDS):
+                identities.append(await identify(cluster))
+        except _NO_RESPONSE:
+            return False
+    return identities[0].is_same(identities[1])
 
 
 async def probe_registry(send: "Transport") -> Probe:

@@ -260,6 +260,14 @@ def test_variables_must_name_one_cluster(dev, prod, monkeypatch, variable):
     assert "in-prod" in done.stdout and done.stderr == ""
 
 
+def test_a_copied_cluster_id_does_not_make_two_clusters_one(prod, tmp_path, monkeypatch):
+    cluster_id = read_file(f"{prod.data_dir}/meta.properties")["cluster.id"]
+    with running_broker(tmp_path / "data", {"cluster.id": cluster_id}) as namesake:
+        monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
+        monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", namesake.bootstrap)
+        assert "Unset one of them" in output("topics list", 1)
+
+
 def test_a_confirmation_names_an_exported_context(prod, monkeypatch):
     monkeypatch.setenv("KAVKA_CONTEXT", "prod/client")
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
