@@ -37,6 +37,7 @@ _ISO_TIME: Final = r"""(?x)
 _EPOCH_MS: Final = r"0|\d{12,19}"  # since 1973; a shorter number may be a year or an age
 _COMPACT_DATE: Final = r"((?:19|20)\d{6})((?:\d\d){0,3})"  # YYYYMMDD[hh[mm[ss]]]
 _UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
+_MILLISECOND_DIGITS: Final = 13
 _LIKELY_SECONDS: Final = range(946_684_800, 4_102_444_800)  # the years 2000 to 2099
 
 _ISO_DURATION: Final = r"""(?ix)
@@ -83,6 +84,9 @@ def require_milliseconds(number: int) -> None:
     for unit, per_second in _UNITS_PER_SECOND.items():
         if number // per_second in _LIKELY_SECONDS:
             raise DoubtfulTime(unit, number * 1000 // per_second)
+    has_surplus_digit = len(str(number)) == _MILLISECOND_DIGITS + 1
+    if has_surplus_digit and number // 10_000 in _LIKELY_SECONDS:
+        raise DoubtfulTime("milliseconds with a digit too many", number // 10)
 
 
 def as_local_time(text: str) -> int | None:

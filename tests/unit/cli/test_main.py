@@ -203,3 +203,9 @@ def test_kafka_variables_need_the_flag(
     assert execute(["serve", "--kafka-env"]) == 5
     assert capsys.readouterr().err == ""
     assert [config.get_int("num.partitions") for config in started] == [3, 7]
+
+
+@pytest.mark.parametrize(("option", "values"), [("time", ("1d", "now")), ("offset", ("1", "9"))])
+def test_a_deletion_takes_one_limit(option, values, capsys: pytest.CaptureFixture[str]) -> None:
+    limits = [f"--before-{option}={each}" for each in values]
+    assert "is repeated" in complaint(capsys, "records", "delete", "--topic=t", *limits, code=2)

@@ -45,3 +45,10 @@ def test_a_time_is_understood(text: str, minutes: int) -> None:
 def test_a_doubtful_time_is_rejected(text: str) -> None:
     with pytest.raises(ValueError):
         parse_time(text, NOW)
+
+
+def test_a_surplus_digit_is_doubtful_but_a_time_for_never_is_not() -> None:
+    with pytest.raises(ValueError, match="a digit too many"):
+        parse_time(f"{NOW}0", NOW)
+    for never in ("9" * 13, "9" * 14, str(2**63 - 1)):
+        assert parse_time(never, NOW) == int(never)
