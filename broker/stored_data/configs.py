@@ -13,6 +13,7 @@ from kavka.broker.config_changes import (
 from kavka.broker.security import stored_secrets
 from kavka.broker.stored_data import lockout
 from kavka.broker.stored_data.items import STEP, fingerprint, kept, stored, text_of
+from kavka.config.dynamic import dynamic_option
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import base_name
 from kavka.protocol.messages.k30018_read_stored_data import BROKERS, GROUPS, StoredItem
@@ -45,11 +46,13 @@ class BrokerSettings:
                 if key in readable:
                     item.value = readable[key].encode()
                 if self.is_secret(item):
-                    item.fingerprint = fingerprint(BROKERS, entity, key, as_stored)  # encrypted
+                    ciphertext = as_stored if stored_secrets.is_secret(key) else None
+                    item.fingerprint = fingerprint(BROKERS, entity, key, ciphertext)
                 yield item
 
     def is_secret(self, item: StoredItem) -> bool:
-        return stored_secrets.is_secret(item.key)
+        is_unknown = dynamic_option(item.key) is None  # it may be a plugin's password
+        return is_unknown or stored_secrets.is_secret(item.key)
 
     async def add(self, broker: "Broker", client: "Connection", item: StoredItem) -> ItemResult:
         config, key, value = broker.config, item.key, text_of(item)

@@ -127,6 +127,20 @@ def test_only_a_logged_in_super_user_gets_secrets_even_without_an_authorizer(sit
     assert result.outcome == Outcome.REFUSED
 
 
+def test_the_setting_of_a_plugin_may_be_a_password(site, backup, key):
+    old, new = site(), site()
+    prints = []
+    for password in ("First-guess", "Hunter-two"):
+        for scope in ("--broker-defaults", "--broker 1"):
+            old(f"configs --alter {scope} --add-config reporter.password={password}")
+        old.back_up(backup, *key)
+        assert password.encode() not in content(backup)
+        prints.append(set(Store(backup).manifest.latest.stored.secrets))
+    assert prints[0] == prints[1]  # or a guess could be checked against them
+    new.restore(backup, *key)
+    assert new.items() == {("brokers", n, "reporter.password"): "Hunter-two" for n in ("", "1")}
+
+
 def test_a_restore_refuses_a_doubtful_key_before_it_writes(site, backup, key, tmp_path):
     old, new = site(), site()
     old("topics --create --topic orders")
