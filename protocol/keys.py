@@ -143,6 +143,7 @@ ADMIN_WRITES: Final = frozenset(
         *(33, 44, 49),  # configs and quotas
         *(30, 31, 38, 39, 40, 51),  # ACLs, delegation tokens and users
         *(42, 47, 91, 92),  # groups and their offsets
+        30_019,  # what a restore adds
     )
 )
 """The keys of the APIs with which an administrator changes a cluster."""

@@ -19,6 +19,8 @@ from kavka.protocol.messages import k45_alter_partition_reassignments as k45
 from kavka.protocol.messages import k49_alter_client_quotas as k49
 from kavka.protocol.messages import k51_alter_user_scram_credentials as k51
 from kavka.protocol.messages import k64_unregister_broker as k64
+from kavka.protocol.messages.k30018_read_stored_data import GROUPS, StoredItem
+from kavka.protocol.messages.k30019_restore_stored_data import RestoreStoredDataRequest
 
 NAME = "x"  # of the topic, the group, the user and the client
 TOPIC, BROKER, GROUP = 2, 4, 32  # the types of config resources
@@ -144,6 +146,11 @@ def clear_configs(kind):
     name = "" if kind == BROKER else NAME
     resource = k33.AlterConfigsResource(resource_type=kind, resource_name=name, configs=[])
     return lambda site: k33.AlterConfigsRequest(resources=[resource])
+
+
+def restore_group_config(key, value):
+    item = StoredItem(kind=GROUPS, name=NAME, key=key, value=value.encode())
+    return lambda site: RestoreStoredDataRequest(items=[item])
 
 
 def change_quota(value):

@@ -13,7 +13,7 @@ from kavka.broker.handlers import (
     k39_renew_delegation_token,
     k40_expire_delegation_token,
 )
-from kavka.broker.requests.apis import HANDLERS
+from kavka.broker.requests.apis import HANDLERS, PRIVATE_HANDLERS
 from kavka.broker.security.acl.model import Operation, PatternType
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode
@@ -34,6 +34,7 @@ pytestmark = pytest.mark.simulator
 READ, WRITE, ANY = Operation.READ, Operation.WRITE, Operation.ANY
 SESSION_TIMEOUT = "consumer.session.timeout.ms"
 RETENTION = "retention.ms"
+ALL_HANDLERS = HANDLERS | PRIVATE_HANDLERS
 
 
 class Administered(Site):
@@ -53,7 +54,7 @@ class Administered(Site):
         """Send a request once, and return its errors. A closed connection counts as one."""
         request = write(self)
         _, response_class = keys.message_classes(request.API_KEY)
-        version = HANDLERS[request.API_KEY].max_version
+        version = ALL_HANDLERS[request.API_KEY].max_version
         link = link or await self.network.connect(self.ids[through], 10.0)
         try:
             response = await link.send(request, response_class, version, 15.0)
@@ -154,6 +155,13 @@ CASES = {
         w.overridden("groups"),
         [],
     ),
+    "restore a deleted config": Case(
+        [w.change_config(GROUP, SESSION_TIMEOUT, "50000")],
+        [w.change_config(GROUP, SESSION_TIMEOUT, None)],
+        w.restore_group_config(SESSION_TIMEOUT, "50000"),
+        w.overridden("groups"),
+        [SESSION_TIMEOUT],
+    ),
     "add to a topic's configs": Case(
         [w.create_topic()],
         [w.change_config(TOPIC, RETENTION, "50000")],
@@ -251,7 +259,7 @@ def all_writes(site):
 
 def test_the_cases_cover_every_admin_write_that_uses_the_store(site):
     def uses_store(key):
-        module = import_module(f"kavka.broker.handlers.{HANDLERS[key].module}")
+        module = import_module(f"kavka.broker.handlers.{ALL_HANDLERS[key].module}")
         return iscoroutinefunction(module.handle)
 
     assert all_writes(site).keys() == set(filter(uses_store, keys.ADMIN_WRITES))
