@@ -321,6 +321,23 @@ def test_each_broker_gets_its_settings_back(
         assert copy(new, backup)["snapshot"] == 2
 
 
+def test_records_are_backed_up_while_zookeeper_is_down(
+    tmp_path_factory: pytest.TempPathFactory, tmp_path: Path
+) -> None:
+    backup = tmp_path / "backup"
+    with (
+        running_zookeeper(tmp_path_factory.mktemp("own")) as zookeeper,
+        running_cluster(zookeeper, tmp_path) as cluster,
+    ):
+        create(cluster, "orders")
+        copy(cluster, backup)
+        send(producer(cluster), "orders", range(10))
+        zookeeper.stop()
+        for directory in (backup, tmp_path / "first"):
+            report = copy(cluster, directory, "--topic", "orders")
+            assert report["topics"]["orders"]["records"] == 10
+
+
 def test_a_deleted_topic_is_restored_with_its_group(
     cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,11 +28,19 @@ class Lineage(NamedTuple):
         """
         if self.cluster_id != backup.cluster_id:
             return False
-        latest = backup.latest
-        if latest is None or latest.stored.created_ms is None or self.reading is None:
+        if self.reading is None or self.has_ids_of(backup):
             return True
-        is_as_old = latest.stored.created_ms == self.reading.created_ms
-        return is_as_old or any(each.topic_id in self.topic_ids for each in latest.topics.values())
+        assert backup.latest is not None
+        return backup.latest.stored.created_ms == self.reading.created_ms
+
+    def has_ids_of(self, backup: Manifest) -> bool:
+        """Return whether ids alone show that this is the cluster of a backup."""
+        if self.cluster_id != backup.cluster_id:
+            return False
+        latest = backup.latest
+        if latest is None or latest.stored.created_ms is None:
+            return True
+        return any(each.topic_id in self.topic_ids for each in latest.topics.values())
 
     def has_replaced(self, backup: Manifest) -> bool:
         """Return whether all of a backup's latest snapshot was restored into this cluster."""
@@ -53,5 +61,14 @@ async def lineage_of(cluster: ClusterSide) -> Lineage:
         reading = None
     if reading is None:
         return Lineage(cluster.cluster_id)
-    ids = frozenset(filter(None, (await cluster.topic_ids()).values()))
-    return Lineage(cluster.cluster_id, reading, ids)
+    return Lineage(cluster.cluster_id, reading, await _topic_ids(cluster))
+
+
+async def lineage_of_source(cluster: ClusterSide, backup: Manifest) -> Lineage:
+    """Ask only for ids if they suffice, so that records can be saved while ZooKeeper is down."""
+    known = Lineage(cluster.cluster_id, topic_ids=await _topic_ids(cluster))
+    return known if known.has_ids_of(backup) else await lineage_of(cluster)
+
+
+async def _topic_ids(cluster: ClusterSide) -> frozenset[str]:
+    return frozenset(filter(None, (await cluster.topic_ids()).values()))
