@@ -155,6 +155,18 @@ def test_a_topic_that_its_own_acls_hide_is_named(guarded: BrokerProcess, tmp_pat
     copy(guarded, tmp_path / "a", "--exclude-topic", "pay.*")
 
 
+def test_a_backup_of_one_topic_needs_no_right_to_read_the_schemas(
+    guarded: BrokerProcess, tmp_path: Path
+) -> None:
+    fill(guarded, "_schemas")
+    must(guarded, f"acls --add {ME} --operation Describe --operation DescribeConfigs --topic *")
+    must(guarded, f"acls --add {ME} --operation Read --topic orders")
+    report = copy(guarded, tmp_path / "a", "--topic", "orders")
+    assert [*report["topics"]] == ["orders"]
+    assert "Schemas, because the source's user may not read _schemas." in report["not_copied"]
+    assert "authorization failed" in refusal(guarded, tmp_path / "a", "--topic", "_schemas")
+
+
 def test_unreadable_acls_and_unseen_groups_fail_a_whole_backup(
     guarded: BrokerProcess, tmp_path: Path
 ) -> None:
