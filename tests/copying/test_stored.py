@@ -210,9 +210,10 @@ def test_an_earlier_snapshot_does_not_continue_the_backup(site, backup):
     old("topics --create --topic later")
     old.back_up(backup)
     for earlier in (["--snapshot", "1"], ["--until", "2040-01-01T00:00Z"]):
-        new.restore(backup, *earlier)
+        assert "need a new directory" in new.restore(backup, *earlier)
         assert "backup of another cluster" in new.back_up(backup, code=1)
-    new.restore(backup)
+    for options in ([], ["--snapshot", "1", "--exclude-topic", "absent"]):
+        assert "need a new directory" not in new.restore(backup, *options)
     new.back_up(backup)
 
 

@@ -144,8 +144,13 @@ class RestoreRun(Copier):
             if items is not None and name not in lineage.reading.marks and await self._add(items):
                 await self._mark(name)
         has_all_topics = {tp.topic for tp in self._restored} >= self._backup.generations.keys()
-        if has_all_topics and not has_failed and self._backup.is_complete_state:
-            await self._mark(mark("records", self._latest))
+        records = mark("records", self._latest)
+        if has_failed or records in lineage.reading.marks:
+            return
+        if has_all_topics and self._backup.is_complete_state:
+            await self._mark(records)
+        else:
+            self._note("Part of the latest snapshot. Backups of the target need a new directory.")
 
     def _note_absent_secrets(self) -> None:
         latest = self._latest.stored
@@ -168,7 +173,7 @@ class RestoreRun(Copier):
                 raise CopyError(result.message)
 
     async def _add(self, items: list[Item]) -> bool:
-        """Add items and report the outcome. Return False if some were refused, or not tried."""
+        """Add items and report the outcome. Return False if some were refused."""
         settings = [each for each in items if each.kind == BROKERS]
         others = [each for each in items if each.kind != BROKERS]
         results = await self._add_settings(settings)
