@@ -242,7 +242,7 @@ def test_configs_come_back_without_addresses_or_a_lockout(site, backup, key):
     }
 
     used("topics --create --topic unrelated")
-    assert "such as unrelated" in used.restore(backup)
+    assert "such as unrelated" in used.restore(backup, "--allow-loss")
     assert [kind for kind, _, _ in used.items()] == ["groups"]
 
     risky = [
@@ -255,6 +255,19 @@ def test_configs_come_back_without_addresses_or_a_lockout(site, backup, key):
     results = used.call(lambda client: StoredAccess(client).add(risky))
     assert ["lock out" in each.message for each in results] == [True] * 4 + [False]
     assert used.items()["brokers", "1", f"{own}.allowed.principals"] == "User:admin;User:eve"
+
+
+def test_a_stray_topic_does_not_cost_the_broker_settings(site, backup):
+    old, new = site(), site()
+    allowed = "listener.name.sasl_plaintext.allowed.principals"
+    old(f"configs --alter --broker 1 --add-config {allowed}=User:admin")
+    old.back_up(backup)
+    new("topics --create --topic stray")
+    assert "such as stray" in new.restore(backup, code=1)
+    assert "backup of another cluster" in new.back_up(backup, code=1)
+    new("topics --delete --topic stray")
+    new.restore(backup)
+    assert new.items() == {("brokers", "1", allowed): "User:admin"}
 
 
 def test_a_broker_that_offers_an_old_protocol_gives_out_its_users(site, backup, key):

@@ -200,11 +200,13 @@ class RestoreRun(Copier):
             return []
         own = (await self._cluster.topic_ids()).keys() - INTERNAL_TOPICS - {SCHEMAS_TOPIC}
         if others := sorted(own - self._backup.generations.keys()):
-            self._note(
+            message = (
                 f"The broker settings {_keys(settings)}, since they would also apply to the "
-                f"target's own topics, such as {others[0]}. Set them with kavka configs."
+                f"target's own topics, such as {others[0]}. If those are not needed, delete them "
+                "and restore again. Otherwise set what you need with kavka configs"
             )
-            return []
+            refusal = ItemResult(outcome=Outcome.REFUSED, message=message)
+            return [(each, refusal) for each in settings]
         nodes = await self._cluster.stored.nodes()
         names = sorted({each.name for each in settings})  # the defaults come first
         results = []
