@@ -11,7 +11,7 @@ import pytest
 from tests.support import cli
 from tests.support.broker_process import free_port, running_broker
 from tests.support.browser import Browser
-from tests.unit.client.test_csv_cells import formulas
+from tests.support.spreadsheets import formulas
 
 TEXTS = [
     "=1+1",

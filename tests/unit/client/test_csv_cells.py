@@ -12,17 +12,9 @@ from kavka.client.admin.topic_lists import TopicDefinition, decode_topics, encod
 from kavka.client.consumer.found import FoundRecord
 from kavka.client.csv_cells import as_cell, json_cell
 from kavka.management.tasks.formats import csv_header, csv_rows
+from tests.support.spreadsheets import formulas
 
 TEXTS = ["".join(e) for n in range(5) for e in itertools.product("=-;,\t\r\n \"'\0a", repeat=n)]
-
-
-def formulas(text: str) -> list[str]:
-    """Return the cells that start a formula at any separator, if spaces and NULs are dropped."""
-    found = []
-    for separator in ",;\t":
-        rows = csv.reader(io.StringIO(text.replace("\0", ""), newline=""), delimiter=separator)
-        found += (e for row in rows for e in row if e.lstrip(" ").startswith(tuple("=+-@")))
-    return found
 
 
 def line(*cells: str) -> str:

@@ -14,10 +14,10 @@ PLATFORM = "kavka/runtime/platform/"
 # Python's documentation before adding one: it must exist on Linux, macOS and Windows.
 PORTABLE = {
     "os": """O_APPEND O_CREAT O_EXCL O_RDONLY O_RDWR O_TRUNC O_WRONLY PathLike SEEK_CUR SEEK_END
-        SEEK_SET F_OK R_OK W_OK X_OK _exit access chmod close cpu_count devnull dup dup2 environ
-        fdopen fsdecode fsencode fspath fstat fsync ftruncate getcwd getenv getpid linesep listdir
-        lseek makedirs mkdir open path pathsep read rename replace rmdir scandir sep stat strerror
-        link lstat truncate unlink urandom utime walk write""",
+        DirEntry SEEK_SET F_OK R_OK W_OK X_OK _exit access chmod close cpu_count devnull dup dup2
+        environ fdopen fsdecode fsencode fspath fstat fsync ftruncate getcwd getenv getpid linesep
+        listdir lseek makedirs mkdir open path pathsep read rename replace rmdir scandir sep stat
+        strerror link lstat truncate unlink urandom utime walk write""",
     "socket": """AF_INET AF_INET6 AF_UNSPEC AI_NUMERICHOST AI_PASSIVE AddressFamily IPPROTO_IPV6
         IPPROTO_TCP IPV6_V6ONLY MSG_PEEK SHUT_RD SHUT_RDWR SHUT_WR SOCK_DGRAM SOCK_STREAM SOL_SOCKET
         SO_ERROR SO_KEEPALIVE SO_RCVBUF SO_SNDBUF TCP_NODELAY create_connection create_server
