@@ -12,6 +12,7 @@ from contextlib import closing, contextmanager
 import pytest
 from confluent_kafka import Consumer, Producer
 
+from tests.manual.blocks import ROOT, blocks
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import API, log_in
@@ -108,6 +109,13 @@ class Machine:
         assert producer.flush(120) == 0
 
 
+def restore_of_the_guide(machine):
+    [text] = (b.text for b in blocks(ROOT / "docs/copy.md", "sh") if "--to-config" in b.text)
+    text = text.removeprefix("kavka ").replace("\\\n", "")
+    text = text.replace("/var/lib/kavka-backup", "./backup")
+    return text.replace("kafka.example.org:9093", machine.address)
+
+
 def put(browser, path, body):
     response = browser.send("PUT", f"{API}/{path}", body)
     assert response.status < 300, response.text
@@ -134,6 +142,7 @@ def test_one_restore_brings_the_service_back(tmp_path):
             kavka("produce jobs", "alice", "one\ntwo\n")
             assert kavka(f"{take_jobs} 2", "bob").split() == ["one", "two"]
             kavka("produce jobs", "alice", "three\n")
+            kavka("produce scratch", "admin", "deleted before the last snapshot\n")
             first_id = machine.schemas().register("orders-value", avro("amount"))
 
             admin, alice = machine.browser("admin"), machine.browser("alice")
@@ -152,6 +161,7 @@ def test_one_restore_brings_the_service_back(tmp_path):
                 listed = alice.get(f"{API}/tokens").json["tokens"]
                 [revoked] = (each["id"] for each in listed if each["label"] == "revoked")
                 assert alice.request("DELETE", f"{API}/tokens/{revoked}").status < 300
+                kavka("topics delete scratch", "admin")
                 kavka(nightly, "admin")
 
         files = {each: each.read_bytes() for each in backup.glob("*/*")}
@@ -161,9 +171,10 @@ def test_one_restore_brings_the_service_back(tmp_path):
         assert revoked.encode() not in everything
 
         with machine.running():
-            report = kavka("copy --from ./backup --secrets-key backup.key", "admin")
+            report = kavka(restore_of_the_guide(machine))
             [dead] = (line for line in report.splitlines() if "no longer work" in line)
             assert "scraper of admin" in dead and "kept" not in dead
+            assert "scratch" not in kavka("topics list", "admin")
 
             kavka("produce orders", "alice", "after\n")
             assert machine.consume(1) == [5]

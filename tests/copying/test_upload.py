@@ -1,6 +1,7 @@
 """The manual's upload of a backup, with rclone."""
 
 import os
+import re
 import shlex
 import shutil
 import signal
@@ -25,14 +26,16 @@ pytestmark = needs_programs("rclone")
 
 def pauses(directory: Path) -> Iterator[None]:
     """Run the upload, and stop it again and again, which leaves the files as a kill would."""
-    [recipe] = [b.text for b in blocks(ROOT / "docs/copy.md", "sh") if b.text.startswith("rclone")]
+    [job] = [b.text for b in blocks(ROOT / "docs/copy.md", "sh") if b.name == "#!/bin/sh"]
+    commands = re.findall(r"^(rclone .*) \|\| exit$", job.replace("$backup", "backup"), re.M)
+    assert commands
     environment = os.environ | {
         "RCLONE_CONFIG": os.devnull,
         "RCLONE_CONFIG_REMOTE_TYPE": "alias",
         "RCLONE_CONFIG_REMOTE_REMOTE": str(directory / "remote"),
         "RCLONE_BWLIMIT": "8M",
     }
-    for command in recipe.split("&&"):
+    for command in commands:
         with subprocess.Popen(shlex.split(command), cwd=directory, env=environment) as process:
             try:
                 while True:

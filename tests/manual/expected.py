@@ -226,14 +226,6 @@ EXPECTED = {
         },
     ),
     "docs/copy.md#a-nightly-job": Expected(
-        SERVICE,
-        not_run={
-            "rclone copy ./backup remote:backup --exclude '/manifest*' &&": (
-                "tests/copying/test_upload.py runs it"
-            )
-        },
-    ),
-    "docs/copy.md#replace-a-lost-machine": Expected(
         f"""
 mkdir /var/lib/kavka
 cat > server.properties <<END
@@ -242,6 +234,8 @@ advertised.listeners=SASL_SSL://kafka.example.org:9093
 log.dirs=/var/lib/kavka
 authorizer.class.name=kafka.security.authorizer.AclAuthorizer
 super.users=User:admin
+schema.registry.listener=:8081
+group.initial.rebalance.delay.ms=0
 END
 kavka certs generate --host kafka.example.org --config server.properties --user admin > /dev/null
 cat certs/server.tls.properties >> server.properties
@@ -250,11 +244,22 @@ kavka users set admin --config server.properties
 systemctl start kavka
 echo Nests-in-9-chimneys | kavka users set alice --context admin.properties
 seq 30 | kavka produce orders --context admin.properties
+kavka consume orders --group billing --from-beginning --max-messages 20 --context admin.properties
+echo '"string"' > order.avsc
+kavka schemas register orders-value order.avsc --context admin.properties
+rclone config create remote alias remote=$PWD/remote
+# The reader's directory stands for /etc/kavka.
+echo 'cd() {{ test "$1" = /etc/kavka || builtin cd "$1"; }}' > .exported
 """,
         by_hand={
-            "kavka users set admin --config server.properties": (
-                "systemctl stop kavka; find /var/lib/kavka -mindepth 1 -delete"
+            "(umask 077; rclone copy remote:backup /var/lib/kavka-backup)": (
+                "systemctl stop kavka; rm -r /var/lib/kavka /var/lib/kavka-backup"
             )
+        },
+        shows={
+            "kavka copy --from /var/lib/kavka-backup --to kafka.example.org:9093"
+            " --to-config admin.properties": "users: 1",
+            "kavka groups describe billing --context admin.properties": "orders-value",
         },
     ),
     "docs/cluster.md": Expected(
