@@ -84,7 +84,7 @@ def test_console_commands_work_with_the_file(command, admin, monkeypatch):
     must(command)
 
 
-@pytest.mark.parametrize("variable", ["KAVKA_CONSOLE", "KAVKA_TOKEN", "KAVKA_BOOTSTRAP_SERVER"])
+@pytest.mark.parametrize("variable", ["KAVKA_CONSOLE", "KAVKA_BOOTSTRAP_SERVER"])
 def test_other_variables_come_before_the_file(variable, admin, monkeypatch):
     nowhere = f"http://127.0.0.1:{free_port()}"
     monkeypatch.setattr("kavka.cli.rest.console_client._DEFAULT_URL", nowhere)
@@ -92,6 +92,18 @@ def test_other_variables_come_before_the_file(variable, admin, monkeypatch):
     value = nowhere.removeprefix("http://") if variable == "KAVKA_BOOTSTRAP_SERVER" else nowhere
     monkeypatch.setenv(variable, value)
     assert f"Cannot reach the console at {nowhere}" in cli.run("tasks", "list").stderr
+
+
+def test_a_token_in_the_variable_is_the_login_at_the_files_console(admin, monkeypatch):
+    nowhere = f"http://127.0.0.1:{free_port()}"
+    monkeypatch.setattr("kavka.cli.rest.console_client._DEFAULT_URL", nowhere)
+    monkeypatch.setenv("KAVKA_COMMAND_CONFIG", str(admin))
+    login = f"--user prometheus --password-file {admin.parent / 'password'}"
+    monkeypatch.setenv("KAVKA_TOKEN", must(f"tokens create {login}").strip())
+    [listed] = json.loads(must("tokens list --json"))
+    assert listed["user"] == "prometheus"
+    assert json.loads(must(f"tokens list --json --context {admin}")) == []
+    must(f"tokens revoke {listed['id']} --context {admin}")
 
 
 def scrape(admin, token: str, query: str = "") -> str:
