@@ -1,7 +1,10 @@
 """The deletion of an instance's files, beside the user's and its supervisor's."""
 
+import errno
+import os
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -13,7 +16,12 @@ from kavka.management.instances.home import JOURNAL, Home
 from kavka.management.instances.security import java_client_file
 from kavka.management.instances.states import Operation, State
 from kavka.runtime.atomic_file import atomic_file
+from kavka.storage import names
+from kavka.storage.directories.handover import MOVED
+from kavka.storage.fs import TEMPORARY_SUFFIX
+from kavka.storage.log import notes, truncated_files
 from kavka.storage.log import own_files as partition_files
+from kavka.storage.log.truncated_files import Tail
 from tests.instances.conftest import end_all, free_ports
 from tests.instances.samples import PASSWORD, instance
 from tests.support import cli
@@ -28,6 +36,7 @@ SAMPLES = sorted(
 USERS_FILES = [
     "backup/payments-0/" + SEGMENT,
     "broker-1.properties.bak",
+    "broker-1/.kavka_rules.bak",
     "broker-1/backup-1/notes.txt",
     "broker-1/metadata.db.bak",
     "broker-1/payments-0/notes.txt",
@@ -92,9 +101,56 @@ def test_certificates_beside_an_instance_without_a_user_are_the_users(folder):
     assert files_in(folder.path) == ["certs/ca-key", "instance.json"]
 
 
-def test_a_partitions_files_are_those_that_a_broker_knows():
-    known = {each.replace(r"\-", "-") for each in partition_files._PREFIXES}
-    assert set(own_files._PARTITION_PREFIXES) == known
+def test_a_partitions_files_are_those_that_a_broker_knows(folder):
+    stages = ("", names.DELETED_SUFFIX, names.CLEANED_SUFFIX, names.SWAP_SUFFIX, TEMPORARY_SUFFIX)
+    tail = Tail(1, False, 0, 5, 0).name
+    put(
+        folder.path / "broker-1/a-0",
+        *(names.segment_file(7, kind + e) for kind in names._SEGMENT_SUFFIXES for e in stages),
+        *(name + e for name in partition_files._FIXED_NAMES for e in ("", TEMPORARY_SUFFIX)),
+        *(notes.note_name(kind, 7) for kind in (notes.FIRST_SEGMENT, notes.UNCLEANED_FROM)),
+        MOVED,
+        f"{tail}/{SEGMENT}{truncated_files._DAMAGED}",
+        f"{tail}{truncated_files._PARTIAL}/{SEGMENT}",
+    )
+    erase(folder)
+    assert not (folder.path / "broker-1").exists()
+
+
+def test_a_users_copies_of_a_partitions_files_are_kept(folder):
+    copies = [
+        ".kavka_moved.bak",
+        f"{SEGMENT}.bak",
+        f"{SEGMENT}.old/{SEGMENT}",
+        "00000000000000000000.txt",
+        "first-segment-0.txt",
+        "leader-epoch-checkpoint~",
+        "partition.metadata.orig",
+        f"truncated-1-committed-0-5.copy/{SEGMENT}",
+        "truncated-1-committed-0-5.tar",
+        f"truncated-1-committed-0-5/{SEGMENT}.bak",
+    ]
+    put(folder.path / "broker-1/a-0", SEGMENT, *copies)
+    erase(folder)
+    assert files_in(folder.path / "broker-1/a-0") == copies
+
+
+@pytest.mark.parametrize("error", [errno.ENOENT, errno.EACCES])
+def test_the_check_passes_a_vanished_directory_and_names_an_unreadable_one(
+    error, folder, monkeypatch
+):
+    put(folder.path, f"broker-1/a-0/{SEGMENT}")
+    partition, scandir = folder.path / "broker-1/a-0", os.scandir
+
+    def failing(path):
+        if str(path) == str(partition):
+            raise OSError(error, os.strerror(error), str(path))
+        return scandir(path)
+
+    monkeypatch.setattr(os, "scandir", failing)
+    refusal = pytest.raises(InstanceError, match=f"Nothing was deleted.*denied: '{partition}'")
+    with refusal if error == errno.EACCES else nullcontext():
+        own_files.require_erasable(folder.path, folder.read())
 
 
 def test_a_brokers_rarer_files_are_erased(folder):

@@ -22,21 +22,11 @@ from kavka.runtime.texts import enumeration, tr
 
 # The names of kavka.storage, which this package may not import. A test keeps them the same.
 _PARTITION_NAME: Final = re.compile(r".+-(0|[1-9][0-9]*)(\.[0-9a-f]{32}-(delete|future|stray))?")
-_PARTITION_PREFIXES: Final = (
-    r"[0-9]{20}[.-]",
-    r"(first-segment|uncleaned-from)-[0-9]",
-    r"truncated-[0-9]+-(un)?committed-",
-    r"\.kavka_",
-    "leader-epoch-checkpoint",
-    r"partition\.metadata",
-    "quorum-state",
-    "remote_log_snapshot",
-    "compaction-bounds",
-    "damaged-offsets",
-    "segment-checkpoint-0",
-    "segment-checkpoint-1",
+_TAIL_NAME: Final = re.compile(r"truncated-[0-9]+-(un)?committed-[0-9]+-[0-9]+(\.partial)?")
+_SEGMENT_NAME: Final = (
+    r"[0-9]{20}\.(log|index|timeindex|txnindex|txncrc|snapshot|gap|absent)"
+    r"(\.deleted|\.cleaned|\.swap)*"
 )
-_IN_PARTITION: Final = re.compile("|".join(_PARTITION_PREFIXES))
 
 
 class _Layout(NamedTuple):
@@ -58,13 +48,20 @@ def _in_log_directory(name: str) -> _Layout | None:
     return _PARTITION if _PARTITION_NAME.fullmatch(name) else None
 
 
+_TAIL: Final = _Layout(_names(r"[0-9]{20}\.log(\.damaged)?"))
 _PARTITION: Final[_Layout] = _Layout(
-    lambda name: _IN_PARTITION.match(name) or is_temporary(name),
-    lambda name: _PARTITION if _IN_PARTITION.match(name) else None,
+    _names(
+        _SEGMENT_NAME,
+        r"(first-segment|uncleaned-from)-[0-9]+\.deleted",
+        r"\.kavka_moved|leader-epoch-checkpoint|partition\.metadata",
+        r"compaction-bounds|damaged-offsets|segment-checkpoint-[01]",
+        r"quorum-state|remote_log_snapshot",
+    ),
+    lambda name: _TAIL if _TAIL_NAME.fullmatch(name) else None,
 )
 _LOG_DIRECTORY: Final = _Layout(
     _names(
-        r"\.kavka_.+|\.kafka_cleanshutdown|\.lock|meta\.properties",
+        r"\.kavka_[a-z_]+(-[0-9]+)?|\.kafka_cleanshutdown|\.lock|meta\.properties",
         r"(cleaner|log-start|recovery-point|replication)-offset-checkpoint",
         r"(metadata|figures)\.db(-wal|-shm|-journal|\.moved)?",
         r"audit(-console)?\.log(\.1)?",
@@ -117,13 +114,16 @@ def _layout_of(instance: Instance) -> _Layout:
     return _Layout(names.__contains__, directories.get)
 
 
+def _entries(directory: Path) -> list[os.DirEntry[str]]:
+    try:
+        return sorted(os.scandir(directory), key=lambda each: each.name)
+    except FileNotFoundError:  # it is being deleted
+        return []
+
+
 def _walk(directory: Path, layout: _Layout) -> Iterator[tuple[os.DirEntry[str], bool]]:
     """Yield each entry and whether it is Kavka's. Its directories follow their contents."""
-    try:
-        entries = sorted(os.scandir(directory), key=lambda each: each.name)
-    except FileNotFoundError:  # it is being deleted
-        return
-    for entry in entries:
+    for entry in _entries(directory):
         if entry.is_symlink():
             yield entry, False
         elif not entry.is_dir():
@@ -169,7 +169,16 @@ def users_files(folder: Path, instance: Instance) -> list[Path]:
 
 def require_erasable(folder: Path, instance: Instance) -> None:
     """Raise InstanceError if :func:`erase_instance` would leave data or secrets elsewhere."""
-    places = {*_linked(folder, _layout_of(instance)), *_other_log_directories(folder, instance)}
+    try:
+        places = {*_linked(folder, _layout_of(instance)), *_other_log_directories(folder, instance)}
+    except OSError as error:
+        raise InstanceError(
+            tr(
+                "Nothing was deleted, because the files of %(name)s cannot be read: %(error)s",
+                name=instance.name,
+                error=error,
+            )
+        ) from None
     if places:
         raise InstanceError(
             tr(
@@ -183,7 +192,7 @@ def require_erasable(folder: Path, instance: Instance) -> None:
 
 def _linked(directory: Path, layout: _Layout) -> Iterator[Path]:
     """Yield the targets of links that stand for Kavka's directories, if they hold its files."""
-    for path in paths.matching(directory, "*"):
+    for path in map(Path, _entries(directory)):
         inner = layout.subdirectory(path.name)
         if inner is None or not paths.is_dir(path):
             continue
