@@ -1,12 +1,11 @@
 """The ``kavka tokens`` commands: create, list and revoke the console's API tokens."""
 
 import sys
-lazy from urllib.parse import quote
 
 import click
 
 from kavka.cli.options import JSON, read_password
-from kavka.cli.output import format_time, print_json, print_table, sanitize
+from kavka.cli.output import format_time, print_json, print_table
 from kavka.cli.rest.console_client import ConsoleClient, console_options
 lazy from kavka.management.api.tokens import Tokens, TokenSecret
 
@@ -83,6 +82,6 @@ def revoke(console: ConsoleClient, token: str) -> int:
     """Revoke a token. An admin can revoke any user's."""
     if not token.isalnum():  # a secret must not get into a URL, or a message
         raise click.UsageError("Specify the token's ID, which kavka tokens list shows")
-    console.send("DELETE", f"/tokens/{quote(token)}", object)
-    click.echo(f"Revoked token {sanitize(token)}")
+    console.send("DELETE", f"/tokens/{token}", object)
+    click.echo(f"Revoked token {token}")
     return 0
