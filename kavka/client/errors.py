@@ -70,6 +70,12 @@ _MESSAGES: Final[Mapping[int, Text]] = {
 }
 
 
+class LossNotAllowed(Exception):
+    """A change was not made, because it could delete records and the user has not accepted that."""
+
+    CODE: Final = "LOSS_NOT_ALLOWED"  # in the REST API
+
+
 def error_for_code(code: int, message: str | None = None) -> KafkaError:
     """Return the exception for a response's error code and optional message.
 

@@ -9,6 +9,7 @@ from typing import Final
 import msgspec
 from starlette.responses import Response
 
+from kavka.client.errors import LossNotAllowed
 from kavka.config.option import ConfigError
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import plain, tr
@@ -91,6 +92,8 @@ def problem_of(error: Exception) -> Problem | None:
             return Problem(_STATUS.get(error.code, 400), error.code.name, str(error))
         case BrokerUnavailable():
             return Problem(503, ErrorCode.BROKER_NOT_AVAILABLE.name, str(error))
+        case LossNotAllowed():
+            return Problem(409, error.CODE, error.args[0], "allow_loss")
         case ConfigError():
             return Problem(400, ErrorCode.INVALID_CONFIG.name, error.message, error.name or None)
         case msgspec.ValidationError():

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 
 from kavka.client.admin.audit import AuditQuery, Entry, read_audit
-from kavka.client.admin.configs import ConfigResource, describe_configs
+from kavka.client.admin.configs import ConfigResource, Setting, describe_configs
+from kavka.client.errors import LossNotAllowed, unwrap
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthRequest,
@@ -27,6 +28,9 @@ THRESHOLD: Final = "capacity.threshold.percent"
 BUDGET: Final = "capacity.budget.bytes"
 TIME_BASE: Final = "time_base"
 _FORECAST_SECONDS: Final = 3.0  # a broker that hangs must not hold up the change
+_OWN_VALUE: Final = "DYNAMIC_BROKER_CONFIG"
+_CLUSTER_VALUE: Final = "DYNAMIC_DEFAULT_BROKER_CONFIG"
+_PRECEDENCE: Final = (_OWN_VALUE, _CLUSTER_VALUE, "STATIC_BROKER_CONFIG")
 _DELETION: Final = "AutomaticDeletion"
 _BROKER_USER: Final = "(broker)"  # user in the audit entries that the broker itself causes
 
@@ -113,6 +117,53 @@ async def time_base_warning(cluster: "RequestSender", brokers: "Iterable[int]") 
 
     Call this before setting the policy, which deletes at once on a full disk.
     """
+    reaches = await _excessive_reaches(cluster, brokers)
+    return _reach_warning(reaches) if reaches else None
+
+
+async def require_no_loss(
+    cluster: "ClusterClient",
+    broker: str,
+    configs: "Mapping[str, str | None]",
+    forecasts: "RequestSender | None" = None,
+) -> None:
+    """Raise LossNotAllowed if new settings switch a broker with large segments to ``time_base``.
+
+    ``broker`` is an id, or empty for the cluster-wide default. None in ``configs`` removes a value.
+    ``forecasts`` is for a caller whose user may lack DESCRIBE on the cluster. Raises KafkaError.
+    """
+    if POLICY not in configs:
+        return
+    policy = configs[POLICY]
+    if policy is not None and policy.strip() != TIME_BASE:
+        return
+    affected = [each for each in await cluster.brokers() if broker in ("", str(each))]
+    reaches = await _excessive_reaches(forecasts or cluster, affected)
+    found = await describe_configs(cluster, ConfigResource.BROKER, map(str, reaches), only=[POLICY])
+    source = _OWN_VALUE if broker else _CLUSTER_VALUE
+    switching = {
+        node: reach
+        for node, reach in reaches.items()
+        if _switches_to_time_base(unwrap(found, str(node))[0], source, policy)
+    }
+    if switching:
+        raise LossNotAllowed(
+            tr(
+                "%(warning)s. Nothing was changed, because this loss was not accepted",
+                warning=_reach_warning(switching),
+            )
+        )
+
+
+def _switches_to_time_base(current: Setting, source: str, policy: str | None) -> bool:
+    """Return whether a broker changes to ``time_base`` once ``source`` has the value ``policy``."""
+    values = {each.source: each.value for each in current.synonyms} | {source: policy}
+    coming = next(filter(None, map(values.get, _PRECEDENCE)), "")
+    return coming.strip() == TIME_BASE and current.value != TIME_BASE
+
+
+async def _excessive_reaches(cluster: "RequestSender", brokers: "Iterable[int]") -> dict[int, int]:
+    """Return how far, in percent, ``time_base`` would reach on brokers where that is too far."""
     request = DescribeHealthRequest(skip_disks=True, with_reach=True)
     reaches: dict[int, int] = {}
 
@@ -124,8 +175,10 @@ async def time_base_warning(cluster: "RequestSender", brokers: "Iterable[int]") 
                 reaches[broker] = response.excessive_reach
 
     await asyncio.gather(*map(read, brokers))
-    if not reaches:
-        return None
+    return reaches
+
+
+def _reach_warning(reaches: "Mapping[int, int]") -> str:
     return tr(
         "The segments on broker %(brokers)s are large, so capacity.policy=time_base starts with "
         "records from among the oldest %(percent)s %% instead of the oldest tenth, and can empty "

@@ -13,6 +13,7 @@ from kavka.client.admin.brokers import (
     describe_cluster,
     log_directories,
 )
+from kavka.client.admin.capacity import require_no_loss
 from kavka.client.admin.configs import (
     Change,
     ConfigResource,
@@ -148,9 +149,23 @@ class ConfigChanges(msgspec.Struct, forbid_unknown_fields=True):
     configs: dict[str, str | None]
 
 
+class BrokerConfigChanges(ConfigChanges):
+    """New values by setting name. Null restores the default.
+
+    A switch to ``capacity.policy=time_base`` needs ``allow_loss`` while large segments would make
+    it delete far more than the oldest tenth of the records.
+    """
+
+    allow_loss: bool = False
+
+
 @patch("/brokers/{broker}/configs")
-async def alter(call: Call, broker: int, body: ConfigChanges, *, dry_run: bool = False) -> None:
+async def alter(
+    call: Call, broker: int, body: BrokerConfigChanges, *, dry_run: bool = False
+) -> None:
     """Change a broker's settings without a restart."""
+    if not body.allow_loss:
+        await require_no_loss(call.cluster, str(broker), body.configs, call.app.brokers)
     await alter_settings(call, ConfigResource.BROKER, str(broker), body, dry_run=dry_run)
 
 

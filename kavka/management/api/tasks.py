@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
+from kavka.client.admin.capacity import require_no_loss
 from kavka.client.admin.configs import ConfigResource
 from kavka.client.admin.topics import describe_topics
 from kavka.client.errors import unwrap
@@ -189,8 +190,20 @@ async def _authorized_task(call: Call, name: str, role: Any) -> Task:
     return task
 
 
+class SettingRequest(NewSetting):
+    """Setting to apply to all brokers.
+
+    A switch to ``capacity.policy=time_base`` needs ``allow_loss`` while large segments would make
+    it delete far more than the oldest tenth of the records.
+    """
+
+    allow_loss: bool = False
+
+
 @post("/tasks")
-async def change_setting(call: Call, body: NewSetting, *, dry_run: bool = False) -> TaskInfo | None:
+async def change_setting(
+    call: Call, body: SettingRequest, *, dry_run: bool = False
+) -> TaskInfo | None:
     """Start a background task that changes a setting on all brokers.
 
     The setting is ``capacity.policy``, ``capacity.threshold.percent`` or
@@ -200,11 +213,13 @@ async def change_setting(call: Call, body: NewSetting, *, dry_run: bool = False)
         message = tr("A task can change only these settings: %(choices)s", choices=", ".join(NAMES))
         raise Problem(400, "INVALID_CONFIG", message, "name")
     await require_role(call, "admin")
+    changes = ConfigChanges({body.name: body.value})
+    if not body.allow_loss:
+        await require_no_loss(call.cluster, ALL_BROKERS, changes.configs, call.app.brokers)
     if dry_run:
-        changes = ConfigChanges({body.name: body.value})
         await alter_settings(call, ConfigResource.BROKER, ALL_BROKERS, changes, dry_run=True)
         return None
-    return await start_task(call, SETTING, body)
+    return await start_task(call, SETTING, NewSetting(body.name, body.value))
 
 
 @post("/console:restart")

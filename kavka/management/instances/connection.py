@@ -4,7 +4,7 @@ Any OS user who can read that directory therefore has admin access to the cluste
 """
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -12,7 +12,7 @@ import msgspec
 
 from kavka.client.admin.addresses import PUBLIC_BANDWIDTH, read_configs
 from kavka.client.admin.brokers import log_directories
-from kavka.client.admin.capacity import POLICY, time_base_warning
+from kavka.client.admin.capacity import POLICY, TIME_BASE, require_no_loss, time_base_warning
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import DEFAULT_TIMEOUT, ClusterClient
@@ -162,6 +162,15 @@ async def usage(folder: Path, instance: Instance) -> Usage | None:
         chosen[AUTO_CREATE] == "true" if AUTO_CREATE in chosen else None,
         warning,
     )
+
+
+async def require_harmless_time_base(folder: Path, instance: Instance) -> None:
+    """Raise LossNotAllowed if ``time_base`` on each running broker would delete too much."""
+    with suppress(KafkaError, BrokerUnavailable):
+        async with connect_to_instance(folder, instance, _STATUS_TIMEOUT) as cluster:
+            cluster.retry_timeout = 0
+            for broker in await cluster.with_retries(cluster.brokers):  # overrides are removed too
+                await require_no_loss(cluster, str(broker), {POLICY: TIME_BASE})
 
 
 async def unregistered_brokers(folder: Path, instance: Instance) -> set[str]:

@@ -9,10 +9,9 @@ from kavka.client.admin.capacity import POLICY, THRESHOLD
 from kavka.client.admin.sizing import Size, StorageRequirement
 from kavka.config.option import ConfigError
 from kavka.management.api.capacity import capacity, sizing
-from kavka.management.api.tasks import change_setting
+from kavka.management.api.tasks import SettingRequest, change_setting
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
-from kavka.management.tasks.setting import NewSetting
 from kavka.management.web.forms import converted
 from kavka.management.web.page import form_error, page, redirect
 from kavka.runtime.texts import tr
@@ -75,7 +74,7 @@ async def submit(call: Call) -> Response:
             (THRESHOLD, fields.get("threshold", "").strip(), before and before.threshold_percent),
         ):
             if value != str(old):
-                await change_setting(call, NewSetting(name, value))
+                await change_setting(call, SettingRequest(name, value, "allow_loss" in fields))
     except ConfigError as failure:
         return await _render(call, failure.message)
     except Exception as failure:

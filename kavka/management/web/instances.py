@@ -244,7 +244,8 @@ async def _edits(call: Call, instance: str, fields: dict[str, str]) -> InstanceU
         inputs["retention_policy"] = policy
     if auto := fields.get("enable_auto_topic"):
         inputs["enable_auto_topic"] = auto == "true"
-    return msgspec.convert({n: v for n, v in inputs.items() if v != before[n]}, InstanceUpdate)
+    changed = {name: value for name, value in inputs.items() if value != before[name]}
+    return msgspec.convert({**changed, "allow_loss": "allow_loss" in fields}, InstanceUpdate)
 
 
 _TEXTS = ("name", "maintain_begin", "maintain_end")

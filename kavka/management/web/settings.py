@@ -12,7 +12,14 @@ from kavka.config.group import GROUP_OPTIONS
 from kavka.config.option import ListOf, OneOf, Option
 from kavka.config.options import option_of
 from kavka.config.topic import TOPIC_OPTIONS
-from kavka.management.api.brokers import ConfigChanges, alter_settings, find_broker, settings_of
+from kavka.management.api.brokers import (
+    BrokerConfigChanges,
+    ConfigChanges,
+    alter,
+    alter_settings,
+    find_broker,
+    settings_of,
+)
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
@@ -279,8 +286,11 @@ async def _change(call: Call, kind: _Kind, name: str) -> Response:
         if not setting:
             raise Problem(400, "INVALID_REQUEST", tr("Choose a setting"), "setting")
         value = None if fields.get("do") == "reset" else _value(setting, fields)
-        changes = ConfigChanges({setting: value})
-        await alter_settings(call, kind.resource, name, changes)
+        configs = {setting: value}
+        if kind is _BROKER:
+            await alter(call, int(name), BrokerConfigChanges(configs, "allow_loss" in fields))
+        else:
+            await alter_settings(call, kind.resource, name, ConfigChanges(configs))
     except Exception as failure:
         return await _render(call, kind, name, form_error(failure))
     return redirect(f"{kind.path}/{segment(name)}/settings", "changed")

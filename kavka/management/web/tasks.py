@@ -8,6 +8,7 @@ from starlette.responses import Response
 from kavka.client.admin.topics import list_topics
 from kavka.management.api.models import LIMIT_MAX
 from kavka.management.api.tasks import (
+    SettingRequest,
     TaskQuery,
     cancel,
     change_setting,
@@ -19,7 +20,7 @@ from kavka.management.api.tasks import (
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
 from kavka.management.tasks.export import Export
-from kavka.management.tasks.setting import NAMES, NewSetting
+from kavka.management.tasks.setting import NAMES
 from kavka.management.web.formats import ranges
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
@@ -99,8 +100,8 @@ async def submit(call: Call) -> Response:
                 }
                 await export(call, msgspec.convert(request, Export))
             case "setting":
-                setting = NewSetting(fields.get("name", ""), fields.get("value", "").strip())
-                await change_setting(call, setting)
+                name, value = fields.get("name", ""), fields.get("value", "").strip()
+                await change_setting(call, SettingRequest(name, value, "allow_loss" in fields))
             case "restart-console":
                 await restart_console(call)
             case "cancel":
