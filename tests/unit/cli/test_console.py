@@ -89,12 +89,12 @@ def test_an_unexpected_response_prints_one_escaped_line(
 
 
 @pytest.mark.parametrize(
-    "form", ["{}", "ftp://{}", "http://me:secret@{}", "http://{}/?secret", "http://{}x", ""]
+    "form", ["{}", "ftp://{}", "http://me:hunter2@{}", "http://{}/?hunter2", "http://{}x", ""]
 )
 def test_an_invalid_console_url_is_rejected_without_echoing_it(server: Server, form: str) -> None:
     done = run("tasks", "list", "--console", form.format(server.url.removeprefix("http://")))
     assert done.returncode == 2 and "http://HOST:PORT" in done.stderr
-    assert "secret" not in done.stderr and not server.requests
+    assert "hunter2" not in done.stderr and not server.requests
 
 
 def test_an_invalid_token_is_rejected_without_echoing_it(server: Server, tmp_path: Path) -> None:
