@@ -113,7 +113,7 @@ def test_a_second_partition_is_not_dropped_from_a_deletion(broker: BrokerProcess
     refused = kavka(broker, line, "--partition", "0", "--partition", "1")
     assert refused.returncode == 2 and "once for each" in refused.stderr
     assert starts(broker, "twice") == [0, 0]
-    kavka(broker, line, "--before-time", "now", "--partition", "1").check_returncode()
+    kavka(broker, line, "--partition", "1").check_returncode()
     assert starts(broker, "twice") == [0, 1]
 
 

@@ -124,9 +124,9 @@ def _entries(directory: Path) -> list[os.DirEntry[str]]:
 def _walk(directory: Path, layout: _Layout) -> Iterator[tuple[os.DirEntry[str], bool]]:
     """Yield each entry and whether it is Kavka's. Its directories follow their contents."""
     for entry in _entries(directory):
-        if entry.is_symlink():
+        if paths.is_symlink(Path(entry)):
             yield entry, False
-        elif not entry.is_dir():
+        elif not entry.is_dir(follow_symlinks=False):
             yield entry, bool(layout.has_file(entry.name))
         else:
             inner = layout.subdirectory(entry.name)
@@ -140,7 +140,7 @@ def _erase(folder: Path, layout: _Layout) -> None:
         path = Path(entry)
         if not is_own:
             continue
-        if not entry.is_dir():
+        if not entry.is_dir(follow_symlinks=False):
             path.unlink(missing_ok=True)
         elif not (any(path.iterdir()) or path.is_mount()):
             path.rmdir()
@@ -198,7 +198,9 @@ def _linked(directory: Path, layout: _Layout) -> Iterator[Path]:
             continue
         if not paths.is_symlink(path):
             yield from _linked(path, inner)
-        elif any(is_own and entry.is_file() for entry, is_own in _walk(path, inner)):
+        elif any(
+            is_own and entry.is_file(follow_symlinks=False) for entry, is_own in _walk(path, inner)
+        ):
             yield path.resolve()
 
 
