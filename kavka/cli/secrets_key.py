@@ -30,6 +30,9 @@ class KeyFile:
         cipher = key.ciphers[nonce[:RUN_BYTES]]
         return Sealed(key.id.hex(), nonce, cipher.encrypt(nonce[RUN_BYTES:], data, _PURPOSE))
 
+    def has_key_of(self, sealed: Sealed) -> bool:
+        return any(each.id.hex() == sealed.key_id for each in self._keys)
+
     def open(self, sealed: Sealed) -> bytes:
         key = next((each for each in self._keys if each.id.hex() == sealed.key_id), None)
         if key is None:

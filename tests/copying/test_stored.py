@@ -331,3 +331,19 @@ def test_only_a_whole_restore_takes_the_registry_over(tmp_path, backup):
         assert not is_reported(new)
         assert registry.register("payments-value", avro("b")) == first + 1
         assert not is_reported(new)
+
+
+def test_a_replaced_key_file_does_not_replace_the_secrets(site, backup, key, tmp_path):
+    old, new = site(), site()
+    old.set_user("alice")
+    old.back_up(backup, *key)
+    other = new_key(tmp_path / "other")
+    for _ in range(2):
+        assert "lacks the key" in old.back_up(backup, *other, code=1)
+    old.back_up(backup, *other, "--allow-loss")
+    new.restore(backup, *key)
+    assert new.users == ["alice"]
+
+    new_key(Path(key[1]))
+    assert "Update your other copies" in old.back_up(backup, *key)
+    assert "Warnings" not in old.back_up(backup, *key)

@@ -72,6 +72,9 @@ class Cipher(Protocol):
     def seal(self, data: bytes) -> Sealed:
         """Encrypt with the newest key."""
 
+    def has_key_of(self, sealed: Sealed) -> bool:
+        """Return whether one of the keys has encrypted this."""
+
     def open(self, sealed: Sealed) -> bytes:
         """Decrypt. Raises CopyError."""
 

@@ -21,6 +21,14 @@ async def take(
     source: StoredAccess, earlier: Stored, cipher: Cipher | None, report: Report
 ) -> Stored:
     """Return the items for a new snapshot. Raises CopyError, KafkaError and BrokerUnavailable."""
+    if cipher is not None and earlier.sealed and not cipher.has_key_of(earlier.sealed):
+        # The key that the user keeps elsewhere would then restore no secret.
+        report.add_lost(
+            f"Changes of users and other secrets, because the file of {KEY_OPTION} lacks the key "
+            f"of the backup's secrets ({earlier.sealed.key_id}). Put that key back; to rotate it, "
+            "append the new one. If it is lost, back up to a new directory."
+        )
+        cipher = None
     reading, has_secrets = await _read(source, report, wants_secrets=cipher is not None)
     if reading is None:
         if earlier.created_ms is not None:
@@ -35,6 +43,11 @@ async def take(
         return stored
     if cipher is not None and has_secrets:
         stored.sealed = seal(cipher, [each for each in given if each.fingerprint])
+        if earlier.sealed and earlier.sealed.key_id != stored.sealed.key_id:
+            report.warnings.append(
+                "The secrets now have a new key. Update your other copies of the key file, since "
+                "a restore needs that key."
+            )
         if unreadable := len(items) - len(given):
             report.not_copied.append(
                 f"{unreadable} secret settings of brokers that are down, or cannot decrypt them."
