@@ -347,3 +347,20 @@ def test_a_replaced_key_file_does_not_replace_the_secrets(site, backup, key, tmp
     new_key(Path(key[1]))
     assert "Update your other copies" in old.back_up(backup, *key)
     assert "Warnings" not in old.back_up(backup, *key)
+
+
+def test_a_later_restore_names_the_deleted_users_that_stay(site, backup, key):
+    old, new = site(), site()
+    for name in ("alice", "bob"):
+        old.set_user(name)
+    old.back_up(backup, *key)
+    new.set_user("alice", "Her-own-pass-2")
+    new.restore(backup, *key)
+    old.back_up(backup, *key)
+    assert "Deletions" not in new.restore(backup, *key)
+    old("users delete bob")
+    old.back_up(backup, *key)
+    assert "lacks (users: 1): bob." in new.restore(backup, *key)
+    old("users delete alice")
+    old.back_up(backup, *key)
+    assert "lacks (users: 2)." in new.restore(backup)

@@ -18,14 +18,23 @@ from kavka.client.copy.model import CopyError, GroupState
 from kavka.client.copy.partition import Pair
 from kavka.client.copy.restore import SnapshotSide
 from kavka.client.copy.stored import KEY_OPTION, Item
-from kavka.client.copy.stored_access import is_denial
+from kavka.client.copy.stored_access import Reading, is_denial
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
-from kavka.protocol.messages.k30018_read_stored_data import BROKERS, takeover_mark
+from kavka.protocol.messages.k30018_read_stored_data import (
+    BROKERS,
+    CONSOLE,
+    DELEGATION_TOKENS,
+    USERS,
+    takeover_mark,
+)
 from kavka.protocol.messages.k30019_restore_stored_data import ItemResult, Outcome
 from kavka.protocol.topics import INTERNAL_TOPICS, TopicPartition
 
 _SCHEMAS: Final = TopicPartition(SCHEMAS_TOPIC, 0)
+_API_TOKENS: Final = f"{CONSOLE}logins"
+_CREDENTIALS: Final = (USERS, DELEGATION_TOKENS, _API_TOKENS)
+_TOKEN_ID_CHARACTERS: Final = 16
 
 
 class RestoreRun(Copier):
@@ -40,6 +49,7 @@ class RestoreRun(Copier):
         self._lineage: Lineage | None = None
         self._is_origin = False  # whether the target is the backup's own cluster
         self._secrets: list[Item] | None = None  # if the user has named a key
+        self._with_secrets: Reading | None = None  # the target's, if there are some to restore
         self._restored: Mapping[TopicPartition, Pair] = {}  # in the current pass
 
     async def _pass(self) -> None:
@@ -101,7 +111,8 @@ class RestoreRun(Copier):
         if not self._secrets:
             return
         try:
-            if await self._cluster.stored.read(with_secrets=True) is None:
+            self._with_secrets = await self._cluster.stored.read(with_secrets=True)
+            if self._with_secrets is None:
                 raise CopyError("To restore users and other secrets, the target needs Kavka 2.0")
         except KafkaError as error:
             if is_denial(error):
@@ -131,6 +142,7 @@ class RestoreRun(Copier):
                     "DescribeConfigs on the target cluster."
                 )
             return
+        self._note_deleted_credentials(self._with_secrets or lineage.reading)
         if self._options.mode == "dry-run":
             report.stored = stored.counts([*settings, *(self._secrets or ())])
             return
@@ -165,6 +177,30 @@ class RestoreRun(Copier):
             self._note(
                 f"Secrets ({stored.summary(absent)}), which no backup run has read with "
                 f"{KEY_OPTION}. Create them again."
+            )
+
+    def _note_deleted_credentials(self, target: Reading) -> None:
+        """Note the users and tokens that the restore of an earlier snapshot may have left."""
+        latest = self._latest.stored
+        restores = {each for each in target.marks if each.startswith("secrets-")}
+        needs_key = self._secrets is None and latest.sealed
+        if needs_key or restores <= {mark("secrets", self._latest)}:
+            return
+        listed = set(latest.secrets)
+        names = {(each.kind, each.name) for each in self._secrets or ()}
+        extra = [
+            each
+            for each in target.items
+            if each.kind in _CREDENTIALS
+            and each.withheld() not in listed
+            and (each.kind, each.name) not in names
+        ]
+        if extra:
+            shown = ", ".join(sorted(_shown_name(each) for each in extra if each.name))
+            self._note(
+                "Deletions of users and tokens: the target keeps some that the backup lacks "
+                f"({stored.summary(extra)}){shown and f': {shown}'}. Review them with kavka users "
+                "list and kavka tokens list."
             )
 
     async def _mark(self, name: str) -> None:
@@ -232,6 +268,10 @@ class RestoreRun(Copier):
             if len(refused) in (0, len(items)):
                 return list(results.items())
             items = refused
+
+
+def _shown_name(item: Item) -> str:
+    return item.name[:_TOKEN_ID_CHARACTERS] if item.kind == _API_TOKENS else item.name
 
 
 def _keys(items: Iterable[Item]) -> str:
