@@ -364,3 +364,17 @@ def test_a_later_restore_names_the_deleted_users_that_stay(site, backup, key):
     old("users delete alice")
     old.back_up(backup, *key)
     assert "lacks (users: 2)." in new.restore(backup)
+
+
+def test_a_restore_without_the_key_ends_with_what_is_missing(site, backup, key):
+    old, new = site(), site()
+    old.set_user("alice")
+    old.back_up(backup)
+    assert "(users: 1). Create them again" in new.restore(backup, *key).splitlines()[-1]
+    old.back_up(backup, *key)
+    report = new.restore(backup)
+    assert "Done." not in report
+    assert "(users: 1). To add them, restore again with --secrets-key" in report.splitlines()[-1]
+    for options in (key, ()):
+        report = new.restore(backup, *options)
+        assert report.endswith("\nDone.\n") and "Secrets" not in report

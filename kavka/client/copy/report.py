@@ -25,6 +25,7 @@ class Report(msgspec.Struct):
     lost: list[str] = []  # what the target should have and lacks; only --allow-loss accepts it
     errors: list[str] = []  # refusals, failures and differences
     warnings: list[str] = []
+    absent_secrets: str = ""  # that a whole restore has not brought back, and how to get them
     snapshot: int | None = None  # the one that was written or restored
 
     def add_lost(self, text: str) -> None:

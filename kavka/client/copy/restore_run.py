@@ -132,7 +132,7 @@ class RestoreRun(Copier):
         has_failed = bool(report.errors)
         settings = [each for each in snapshot.stored.items if not each.fingerprint]
         report.not_copied += snapshot.stored.notes
-        self._note_absent_secrets()
+        self._note_absent_secrets(lineage)
         if any(each.startswith(f"{stored.SUBJECT}: ") for each in snapshot.errors):
             report.add_lost(f"{stored.SUBJECT} that snapshot {snapshot.id} failed to copy.")
         if lineage.reading is None:
@@ -164,20 +164,20 @@ class RestoreRun(Copier):
         else:
             self._note("Part of the latest snapshot. Backups of the target need a new directory.")
 
-    def _note_absent_secrets(self) -> None:
-        latest = self._latest.stored
+    def _note_absent_secrets(self, lineage: Lineage) -> None:
+        latest, report = self._latest.stored, self.report
         if self._secrets is None and latest.sealed:
-            self._note(
-                f"Secrets ({stored.summary(latest.secrets)}). Restore again with {KEY_OPTION}. "
-                "Until then, backups of the target need a new directory."
-            )
+            if lineage.reading and mark("secrets", self._latest) in lineage.reading.marks:
+                return
+            secrets = f"Secrets ({stored.summary(latest.secrets)})"
+            report.absent_secrets = f"{secrets}. To add them, restore again with {KEY_OPTION} FILE."
+            self._note(f"{secrets}. Without them, backups of the target need a new directory.")
             return
         known = {each.withheld() for each in self._secrets or ()}
         if absent := [each for each in latest.secrets if each not in known]:
-            self._note(
-                f"Secrets ({stored.summary(absent)}), which no backup run has read with "
-                f"{KEY_OPTION}. Create them again."
-            )
+            secrets = f"Secrets ({stored.summary(absent)})"
+            report.absent_secrets = f"{secrets}. Create them again."
+            self._note(f"{secrets}, which no backup run has read with {KEY_OPTION}.")
 
     def _note_deleted_credentials(self, target: Reading) -> None:
         """Note the users and tokens that the restore of an earlier snapshot may have left."""
