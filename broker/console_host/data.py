@@ -33,6 +33,7 @@ from kavka.replication.store.base import (
     MetadataStore,
     NodeExists,
     NoNode,
+    Stat,
     StoreError,
 )
 from kavka.replication.znodes import MANAGEMENT, desanitize, sanitize
@@ -46,11 +47,16 @@ _BATCH_SIZE: Final = 100  # znodes read concurrently
 
 
 class ManagementEntry(NamedTuple):
-    """One stored entry, with its znode version."""
+    """One stored entry, with the metadata of its znode."""
 
     name: str
     data: bytes
-    version: int
+    stat: Stat
+
+    @property
+    def version(self) -> int:
+        """The version for a conditional write."""
+        return self.stat.version
 
 
 async def read(store: MetadataStore, kind: str, names: list[str] | None) -> list[ManagementEntry]:
@@ -73,7 +79,7 @@ async def read(store: MetadataStore, kind: str, names: list[str] | None) -> list
             for node, pending in [(node, store.get(f"{parent}/{node}")) for node in some]:
                 with suppress(NoNode):
                     data, stat = await pending
-                    found.append(ManagementEntry(desanitize(node) or "", data, stat.version))
+                    found.append(ManagementEntry(desanitize(node) or "", data, stat))
         return found
 
 
@@ -111,7 +117,7 @@ async def read_or_recall(
         if mirror.folders is None:
             raise KafkaError(ErrorCode.REQUEST_TIMED_OUT, "ZooKeeper is unreachable.")
         entries = (
-            ManagementEntry(desanitize(node) or "", data, stat.version)
+            ManagementEntry(desanitize(node) or "", data, stat)
             for node, (data, stat) in mirror.folders.get(kind, {}).items()
         )
         return [each for each in entries if names is None or each.name in names], True

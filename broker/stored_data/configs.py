@@ -12,13 +12,13 @@ from kavka.broker.config_changes import (
 )
 from kavka.broker.security import stored_secrets
 from kavka.broker.stored_data import lockout
-from kavka.broker.stored_data.items import STEP, fingerprint, kept, stored, text_of
+from kavka.broker.stored_data.items import STEP, fingerprint, kept, last_write, stored, text_of
 from kavka.config.dynamic import dynamic_option
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import base_name
 from kavka.protocol.messages.k30018_read_stored_data import BROKERS, GROUPS, StoredItem
 from kavka.protocol.messages.k30019_restore_stored_data import ItemResult
-from kavka.replication.znodes import DEFAULT_ENTITY, group_id_of, group_node
+from kavka.replication.znodes import DEFAULT_ENTITY, config_path, group_id_of, group_node
 from kavka.runtime.time_slicing import iterate_in_slices
 from kavka.storage.encryption.keys import LOCATION
 
@@ -34,7 +34,10 @@ class BrokerSettings:
     """The :class:`Kind` of the brokers' dynamic settings."""
 
     async def read(self, broker: "Broker") -> AsyncIterator[StoredItem]:
-        for entity, overrides in (await broker.override_store.read_all("brokers")).items():
+        for entity in await broker.override_store.read_all("brokers"):
+            # In this order, an old value never gets the fingerprint of its successor.
+            _, stat = await broker.store.get(config_path("brokers", entity))
+            overrides = await broker.override_store.read("brokers", entity)
             if entity == str(broker.node_id):  # each broker has its own password.encoder.secret
                 readable, _ = await asyncio.to_thread(
                     stored_secrets.decrypt_secrets, broker.config, overrides
@@ -46,8 +49,9 @@ class BrokerSettings:
                 if key in readable:
                     item.value = readable[key].encode()
                 if self.is_secret(item):
-                    ciphertext = as_stored if stored_secrets.is_secret(key) else None
-                    item.fingerprint = fingerprint(BROKERS, entity, key, ciphertext)
+                    is_encrypted = stored_secrets.is_secret(key)
+                    version = as_stored if is_encrypted else last_write(stat)
+                    item.fingerprint = fingerprint(BROKERS, entity, key, version)
                 yield item
 
     def is_secret(self, item: StoredItem) -> bool:

@@ -7,7 +7,7 @@ import msgspec
 
 from kavka.broker.console_host import data
 from kavka.broker.console_host.trust import scram_digests
-from kavka.broker.stored_data.items import fingerprint, kept, stored, unusable
+from kavka.broker.stored_data.items import fingerprint, kept, last_write, stored, unusable
 from kavka.config.allowed_users import CLUSTER_LISTS
 from kavka.protocol.messages.k30018_read_stored_data import CONSOLE, RESTORES, StoredItem
 from kavka.protocol.messages.k30019_restore_stored_data import ItemResult
@@ -51,7 +51,9 @@ class ConsoleEntries:
                     continue
                 item = StoredItem(kind=CONSOLE + kind, name=entry.name, value=entry.data)
                 if self.is_secret(item):
-                    item.fingerprint = fingerprint(item.kind, item.name)
+                    # A token's name is its digest, and each use writes its entry.
+                    write = None if kind == _LOGINS else last_write(entry.stat)
+                    item.fingerprint = fingerprint(item.kind, item.name, write)
                 yield item
 
     def is_secret(self, item: StoredItem) -> bool:

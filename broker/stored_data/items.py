@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kavka.protocol.messages.k30018_read_stored_data import StoredItem
 from kavka.protocol.messages.k30019_restore_stored_data import ItemResult, Outcome
+from kavka.replication.store.base import Stat
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -33,6 +34,11 @@ class Kind(Protocol):
 def fingerprint(*public: object) -> str:
     """Return the fingerprint of a secret from facts that identify it, and are not secret."""
     return sha256(repr(public).encode()).hexdigest()[:32]
+
+
+def last_write(stat: Stat) -> tuple[int, int]:
+    """Return what identifies a znode's value without revealing it, also between clusters."""
+    return stat.mzxid, stat.mtime_ms
 
 
 def text_of(item: StoredItem) -> str:

@@ -18,7 +18,9 @@ from kavka.protocol.messages.k30019_restore_stored_data import Outcome
 from kavka.protocol.sasl import scram
 from tests.support import secured
 from tests.support.broker_process import free_port, running_broker
+from tests.support.browser import Browser
 from tests.support.cli import run
+from tests.support.console_api import API, log_in
 from tests.support.registry_client import RegistryClient, avro
 
 pytestmark = pytest.mark.long
@@ -130,13 +132,13 @@ def test_only_a_logged_in_super_user_gets_secrets_even_without_an_authorizer(sit
 def test_the_setting_of_a_plugin_may_be_a_password(site, backup, key):
     old, new = site(), site()
     prints = []
-    for password in ("First-guess", "Hunter-two"):
+    for password in ("Hunter-two", "First-guess", "Hunter-two"):
         for scope in ("--broker-defaults", "--broker 1"):
             old(f"configs --alter {scope} --add-config reporter.password={password}")
         old.back_up(backup, *key)
         assert password.encode() not in content(backup)
         prints.append(set(Store(backup).manifest.latest.stored.secrets))
-    assert prints[0] == prints[1]  # or a guess could be checked against them
+    assert not prints[0] & prints[2]  # or a guess could be checked against them
     new.restore(backup, *key)
     assert new.items() == {("brokers", n, "reporter.password"): "Hunter-two" for n in ("", "1")}
 
@@ -378,3 +380,33 @@ def test_a_restore_without_the_key_ends_with_what_is_missing(site, backup, key):
     for options in (key, ()):
         report = new.restore(backup, *options)
         assert report.endswith("\nDone.\n") and "Secrets" not in report
+
+
+def test_runs_without_the_key_bring_back_no_replaced_value(site, backup, key):
+    console = f"127.0.0.1:{free_port()}"
+    old, new = site({"management.listener": console}), site()
+    browser = Browser(f"http://{console}")
+    assert log_in(browser, "admin", "admin-secret") < 300
+
+    def store(name, path):
+        target = {"kind": "webhook", "url": f"http://127.0.0.1:9/{path}"}
+        response = browser.send("PUT", f"{API}/channels/{name}", {"name": name, "target": target})
+        assert response.status < 300, response.text
+
+    for name in ("same", "changed", "recreated"):
+        store(name, "first")
+    for scope in ("--broker-defaults", "--broker 1"):
+        old(f"configs --alter {scope} --add-config reporter.password=first")
+    old.back_up(backup, *key)
+    assert browser.request("DELETE", f"{API}/channels/recreated").status < 300
+    for name in ("changed", "recreated"):
+        store(name, "second")
+    old("configs --alter --broker 1 --add-config reporter.password=second")
+    old.process.stop()
+    old.process.start()  # which changes nothing
+    old.back_up(backup)
+    assert "(broker settings: 1, alarm channels: 2)" in new.restore(backup, *key)
+    assert {*new.items()} == {
+        ("brokers", "", "reporter.password"),
+        ("console/channels", "same", ""),
+    }
