@@ -13,7 +13,7 @@ import pytest
 
 from kavka.audit import files
 from kavka.audit.log import audit_console_user
-from kavka.broker.requests.apis import HANDLERS
+from kavka.broker.requests.apis import HANDLERS, PRIVATE_HANDLERS
 from kavka.broker.requests.deferred import respond_after
 from kavka.broker.requests.dispatch import AUDITED
 from kavka.broker.requests.request import Pending
@@ -119,4 +119,6 @@ def test_every_api_that_logs_changes_waits():
         source = getsource(import_module(f"kavka.broker.handlers.{entry.module}"))
         return "kavka.audit" in source or "handlers.k33_alter_configs" in source
 
-    assert {key for key, entry in HANDLERS.items() if logs_changes(entry)} == AUDITED
+    stored_data = {key: each for key, each in PRIVATE_HANDLERS.items() if "stored" in each.module}
+    handlers = HANDLERS | stored_data
+    assert {key for key, entry in handlers.items() if logs_changes(entry)} == AUDITED
