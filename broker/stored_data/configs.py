@@ -66,7 +66,7 @@ class BrokerSettings:
             return stored()
         if present is not None or (base_name(key) or key).startswith(_OF_THE_MACHINE):
             return kept(f"setting {key}")
-        safe = lockout.admitting(config, client, key, value, per_broker=per_broker)
+        safe = await lockout.admitting(config, client, key, value, per_broker=per_broker)
         change = ConfigChange(key, AlterConfigOp.SET, safe)
         await broker.config_admin.change(
             ConfigResourceType.BROKER, item.name, [change], validate_only=False

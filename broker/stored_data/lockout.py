@@ -1,5 +1,7 @@
 """The rule that a restored setting never locks out the client that restores it."""
 
+from contextlib import suppress
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 from kavka.config import allowed_users, dynamic, jaas, source_rules
@@ -7,6 +9,7 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
 from kavka.config.options import LISTENER_PREFIX, base_name
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.runtime import resolver
 
 if TYPE_CHECKING:
     from kavka.broker.network.connection import Connection
@@ -20,10 +23,10 @@ _HANDSHAKE: Final = (
     "ssl.client.auth",
     "ssl.enabled.protocols",
 )
-_LIMITS: Final = ("max.connections", "max.connections.per.ip")
+_PER_IP: Final = "max.connections.per.ip"  # also the beginning of the name of its overrides
 
 
-def admitting(
+async def admitting(
     config: BrokerConfig, client: "Connection", key: str, value: str, *, per_broker: bool
 ) -> str:
     """Return the value to store for a setting. A list of allowed users gains the client's.
@@ -37,7 +40,12 @@ def admitting(
     is_list = (base_name(key) or key) == allowed_users.SETTING
     if is_list and users is not None and client.principal not in users:
         return allowed_users.render(users | {client.principal})
-    if _bars_address(changed, client) or _changes_login(config, changed, listener, key):
+    is_limited = key.startswith(_PER_IP) and await _host_limit(changed, client.address[0]) == 0
+    if (
+        is_limited
+        or _bars_address(changed, client)
+        or _changes_login(config, changed, listener, key)
+    ):
         raise KafkaError(
             ErrorCode.POLICY_VIOLATION,
             "it could lock out the user who runs the restore. Restore through another listener or "
@@ -60,7 +68,17 @@ def _bars_address(changed: BrokerConfig, client: "Connection") -> bool:
     of_brokers = listener == changed.inter_broker_listener
     rules = source_rules.rules_of(changed, listener, of_brokers=of_brokers)
     is_rejected = rules is not None and rules.rejecting_rule(client.address[0]) is not None
-    return is_rejected or any(changed.listener_value(listener, name) == 0 for name in _LIMITS)
+    return is_rejected or changed.listener_value(listener, "max.connections") == 0
+
+
+async def _host_limit(config: BrokerConfig, address: str) -> int:
+    """Return the number of connections that an address may have."""
+    limit = config.get_int(_PER_IP)
+    for host, own_limit in config.max_connections_overrides.items():
+        with suppress(OSError, ValueError):  # the broker ignores such a host too
+            if ip_address(address) in map(ip_address, (await resolver.resolve(host)).addresses):
+                limit = own_limit
+    return limit
 
 
 def _changes_login(config: BrokerConfig, changed: BrokerConfig, listener: str, key: str) -> bool:

@@ -410,3 +410,13 @@ def test_runs_without_the_key_bring_back_no_replaced_value(site, backup, key):
         ("brokers", "", "reporter.password"),
         ("console/channels", "same", ""),
     }
+
+
+def test_a_limit_for_single_hosts_does_not_lock_out_the_user(site):
+    new = site()
+    limits = ("127.0.0.1:0", "localhost:0", "127.0.0.1:500,127.0.0.9:0")
+    items = [Item("brokers", "", "max.connections.per.ip.overrides", each) for each in limits]
+    items.append(Item("brokers", "", "max.connections.per.ip", "0"))
+    results = new.call(lambda client: StoredAccess(client).add(items))
+    assert [each.outcome for each in results] == [Outcome.REFUSED] * 2 + [Outcome.STORED] * 2
+    assert len(new.items()) == 2
