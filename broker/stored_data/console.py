@@ -18,7 +18,8 @@ if TYPE_CHECKING:
     from kavka.broker.context import Broker
     from kavka.broker.network.connection import Connection
 
-_PUBLIC: Final = frozenset({"alarm-rules", "schema-ids", CLUSTER_LISTS, RESTORES})
+_RULES: Final = "alarm-rules"
+_PUBLIC: Final = frozenset({_RULES, "schema-ids", CLUSTER_LISTS, RESTORES})
 _OF_RUNNING_BROKERS: Final = frozenset(
     {"alarms", "planned-stops", "scrapers", "shared-rules", "tasks"}
 )
@@ -35,6 +36,15 @@ class _Login(msgspec.Struct):
     expires_ms: int
     label: str = ""
     credentials: list[str] | None = None
+
+
+class _Rule(msgspec.Struct):
+    """The fields that every alarm rule has."""
+
+    name: str
+    figure: str
+    comparison: str
+    threshold: float
 
 
 class ConsoleEntries:
@@ -63,7 +73,8 @@ class ConsoleEntries:
         kind, value = item.kind.removeprefix(CONSOLE), item.value or b""
         if kind in _OF_RUNNING_BROKERS:
             raise ValueError("it belongs to the brokers that wrote it")
-        msgspec.json.decode(value, type=dict[str, msgspec.Raw])  # or the console could read none
+        shape = _Rule if kind == _RULES else dict[str, msgspec.Raw]
+        msgspec.json.decode(value, type=shape)  # or the console could read none of this kind
         if kind == _LOGINS:
             login = msgspec.json.decode(value, type=_Login)
             if reason := _why_unusable(broker, login):

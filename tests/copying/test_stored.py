@@ -420,3 +420,11 @@ def test_a_limit_for_single_hosts_does_not_lock_out_the_user(site):
     results = new.call(lambda client: StoredAccess(client).add(items))
     assert [each.outcome for each in results] == [Outcome.REFUSED] * 2 + [Outcome.STORED] * 2
     assert len(new.items()) == 2
+
+
+def test_an_incomplete_alarm_rule_is_refused(site):
+    rule = '{"name":"Lag","figure":"topic_messages","comparison":">","threshold":1}'
+    values = ("{}", rule.replace("1", '"one"'), rule)
+    items = [Item("console/alarm-rules", "mine", value=each) for each in values]
+    results = site().call(lambda client: StoredAccess(client).add(items))
+    assert [each.outcome for each in results] == [Outcome.REFUSED] * 2 + [Outcome.STORED]
