@@ -159,6 +159,19 @@ def _reject(names: Iterable[str], message: str) -> None:
         raise ConfigError(found[0], f"{message}: Set({', '.join(found)})")
 
 
+def steps_before(config: BrokerConfig, name: str, text: str) -> list[str]:
+    """Return the values that a thread count must pass through to become ``text``."""
+    if name not in _THREAD_COUNTS:
+        return []
+    count, wanted = config.get_int(name), BROKER_OPTIONS[name].parse(text)
+    assert isinstance(wanted, int)
+    steps = []
+    while min(count, wanted) > 0 and not count // 2 <= wanted <= count * 2:
+        count = count * 2 if wanted > count else count // 2
+        steps.append(str(count))
+    return steps
+
+
 def _check_thread_counts(config: BrokerConfig, changed: BrokerConfig) -> None:
     for name in _THREAD_COUNTS:
         old, new = config.get_int(name), changed.get_int(name)

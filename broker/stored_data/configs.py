@@ -13,7 +13,7 @@ from kavka.broker.config_changes import (
 from kavka.broker.security import stored_secrets
 from kavka.broker.stored_data import lockout
 from kavka.broker.stored_data.items import STEP, fingerprint, kept, last_write, stored, text_of
-from kavka.config.dynamic import dynamic_option
+from kavka.config.dynamic import dynamic_option, steps_before
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import base_name
 from kavka.protocol.messages.k30018_read_stored_data import BROKERS, GROUPS, StoredItem
@@ -66,11 +66,17 @@ class BrokerSettings:
             return stored()
         if present is not None or (base_name(key) or key).startswith(_OF_THE_MACHINE):
             return kept(f"setting {key}")
-        safe = await lockout.admitting(config, client, key, value, per_broker=per_broker)
-        change = ConfigChange(key, AlterConfigOp.SET, safe)
-        await broker.config_admin.change(
-            ConfigResourceType.BROKER, item.name, [change], validate_only=False
-        )
+
+        async def set_to(text: str) -> None:
+            change = ConfigChange(key, AlterConfigOp.SET, text)
+            await broker.config_admin.change(
+                ConfigResourceType.BROKER, item.name, [change], validate_only=False
+            )
+
+        for step in steps_before(config, key, value):
+            await set_to(step)
+        safe = await lockout.admitting(broker.config, client, key, value, per_broker=per_broker)
+        await set_to(safe)
         return stored() if safe == value else kept(f"admission of {client.principal} in {key}")
 
 

@@ -10,6 +10,7 @@ from kavka.broker.stored_data.configs import BrokerSettings, GroupConfigs
 from kavka.broker.stored_data.console import ConsoleEntries
 from kavka.broker.stored_data.credentials import DelegationTokens, Users
 from kavka.broker.stored_data.items import Kind
+from kavka.config.option import ConfigError
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages import k30018_read_stored_data as names
@@ -80,7 +81,7 @@ async def add(broker: "Broker", request: "Request", item: StoredItem) -> ItemRes
             return await kind.add(broker, request.connection, item)
     except StoreError as error:
         raise store_failure(error) from None
-    except (KafkaError, ValueError) as error:
+    except (ConfigError, KafkaError, ValueError) as error:
         if isinstance(error, KafkaError) and error.code not in _REFUSALS:
             raise
         return ItemResult(outcome=Outcome.REFUSED, message=f"{label(item)}: {error}")

@@ -428,3 +428,14 @@ def test_an_incomplete_alarm_rule_is_refused(site):
     items = [Item("console/alarm-rules", "mine", value=each) for each in values]
     results = site().call(lambda client: StoredAccess(client).add(items))
     assert [each.outcome for each in results] == [Outcome.REFUSED] * 2 + [Outcome.STORED]
+
+
+def test_thread_counts_come_back_however_far_they_are_from_the_targets(site, backup):
+    old, new = site(), site()
+    for io, background in ((16, 5), (32, 2), (40, 1)):
+        old(f"configs --alter --broker-defaults --add-config num.io.threads={io}")
+        old(f"configs --alter --broker 1 --add-config background.threads={background}")
+    old.back_up(backup)
+    new.restore(backup)
+    assert new.items() == old.items()
+    new.back_up(backup)
