@@ -439,3 +439,26 @@ def test_thread_counts_come_back_however_far_they_are_from_the_targets(site, bac
     new.restore(backup)
     assert new.items() == old.items()
     new.back_up(backup)
+
+
+def test_restored_topics_do_not_count_as_recreated(site, backup):
+    old, new, third = site(), site(), site()
+    for name in ("orders", "purged", "redone"):
+        old(f"topics --create --topic {name} --partitions 1")
+        old(f"produce {name} --value one")
+    old.back_up(backup)
+    new.restore(backup)
+    new("records delete --topic purged --partition 0 --before-offset 1 --execute")
+    new("topics --delete --topic redone")
+    new("topics --create --topic redone --partitions 1")
+    new("produce redone --value other")
+    report = new.back_up(backup)
+    assert report.count("was recreated") == 1 and "redone was recreated" in report
+    assert report.count("were restored") == 1
+
+    report = third.restore(backup, "--dry-run")
+    assert "orders: " not in report
+    assert "purged: older records" in report and "redone: another generation" in report
+    for option in (["--exact"], ["--snapshot", "1"]):
+        report = third.restore(backup, "--dry-run", *option)
+        assert "orders: " not in report and "purged: " not in report

@@ -11,6 +11,7 @@ from kavka.client.copy import configs, stored_backup
 from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.batches import cleaned_offset
 from kavka.client.copy.cluster import ClusterSide
+from kavka.client.copy.concurrency import for_each
 from kavka.client.copy.copier import Copier, Options
 from kavka.client.copy.manifest import Group, Span, Topic
 from kavka.client.copy.model import (
@@ -35,6 +36,10 @@ from kavka.protocol.topics import TopicPartition
 SNAPSHOT_SECONDS: Final = 3600  # between two snapshots of --follow
 SCRUB_BYTES: Final = 256 << 20  # of random old files, which are read before each snapshot
 _PROBE_BYTES: Final = 32 << 10
+_COPIED_AGAIN: Final = (
+    "The topics were restored from this backup and have new ids, so this run copies all their "
+    "records again. No action is needed."
+)
 
 
 class BackupRun(Copier):
@@ -121,13 +126,33 @@ class BackupRun(Copier):
                 if self._source.is_backup or self._options.until_ms is not None:
                     raise  # the user may have chosen an earlier state
         old = self._backup.generation(self._renamed(name)).finished
+        is_restored = is_recreated and await self._is_restored(name, topic, found)
         pairs = await super()._prepare(name, topic, None)
+        if is_restored and old:
+            if self._options.mode == "copy":
+                self._backup.generation(self._renamed(name)).restored_from = old.generation
+            if _COPIED_AGAIN not in self.report.warnings:
+                self.report.warnings.append(_COPIED_AGAIN)
+            return pairs
         self.report.warnings.append(
             f"{name} was {'recreated' if is_recreated else 'truncated or recreated'}, so its "
             "backup starts a new generation."
             + (f" --snapshot {old.snapshot} restores the old one." if old else "")
         )
         return pairs
+
+    async def _is_restored(self, name: str, topic: TopicState, found: TopicState) -> bool:
+        """Return whether a topic with a new id still has what a whole restore has put there."""
+        if not self._backup.was_restored or len(topic.partitions) < len(found.partitions):
+            return False
+        pairs = (await self._pairs_of(name, topic, found))[: len(found.partitions)]
+        if any(each.source.extent.stable < each.target.extent.end for each in pairs):
+            return False
+        try:
+            await for_each(pairs, Pair.require_same_records)
+        except CopyError, KafkaError, OSError:  # also damage, which must not stop the new copy
+            return False
+        return True
 
     async def _check(self, pair: Pair) -> None:
         try:

@@ -93,6 +93,7 @@ class Generation(msgspec.Struct):
     partitions: list[Partition] = []
     finished: Topic | None = None
     time_ms: int = 0  # when its first copy began
+    restored_from: int = 0  # the generation that a whole restore made this topic of, if any
 
 
 class Group(msgspec.Struct):
