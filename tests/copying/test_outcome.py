@@ -229,7 +229,7 @@ def test_a_backup_of_one_topic_brings_its_schemas(shop: BrokerProcess, tmp_path:
     assert {*copy(shop, tmp_path / "b", *one, "--as", "p")["topics"]} == {"_schemas", "p"}
     assert {*copy(shop, tmp_path / "c", *one, "--exclude-topic", "_.*")["topics"]} == {"payments"}
     copy(shop, tmp_path / "a", *one, "--verify")
-    copy(tmp_path / "a", shop, *one, "--as", "restored")
+    assert "Schemas" not in str(copy(tmp_path / "a", shop, *one, "--as", "restored")["not_copied"])
     with with_registry(tmp_path / "data") as target:
         assert "add --topic _schemas" in refusal(tmp_path / "a", target, *one)
         copy(tmp_path / "a", target, "--until", "1h")  # before the schema was registered
@@ -244,7 +244,7 @@ def test_a_target_with_its_own_registry_gets_only_records_that_it_can_decode(
         copy(shop, tmp_path / name, "--topic", name)
     with with_registry(tmp_path / "data") as target:
         register(target, tmp_path, "users-value", "age")
-        copy(shop, target, "--topic", "plain")
+        assert "select the topic _schemas" in str(copy(shop, target, "--topic", "plain"))
         copy(tmp_path / "plain", target)
         assert "such as id 1," in refusal(shop, target, "--topic", "payments")
         assert "such as id 1," in refusal(tmp_path / "payments", target)
