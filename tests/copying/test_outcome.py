@@ -167,6 +167,18 @@ def test_a_backup_of_one_topic_needs_no_right_to_read_the_schemas(
     assert "authorization failed" in refusal(guarded, tmp_path / "a", "--topic", "_schemas")
 
 
+def test_hidden_schemas_are_noted_only_for_records_that_have_an_id(
+    guarded: BrokerProcess, tmp_path: Path
+) -> None:
+    send(producer(guarded), "orders", [0], value=b"\0\0\0\0\1\x0e")
+    purge(guarded, "orders", 20)
+    note = "may not read _schemas"
+    assert note not in str(copy(guarded, tmp_path / "a", "--topic", "orders"))
+    must(guarded, "acls --add --allow-principal User:admin --operation All --topic _schemas")
+    assert note in str(copy(guarded, tmp_path / "b", "--topic", "orders"))
+    assert note not in str(copy(guarded, tmp_path / "c", "--topic", "payments"))
+
+
 def test_unreadable_acls_and_unseen_groups_fail_a_whole_backup(
     guarded: BrokerProcess, tmp_path: Path
 ) -> None:

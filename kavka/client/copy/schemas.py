@@ -7,8 +7,10 @@ from uuid import UUID
 
 import msgspec
 
+from kavka.client.consumer.batches import Fetched
 from kavka.client.copy.model import Side, TopicState
 from kavka.client.copy.partition import Replica
+from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.records.record import Record
 from kavka.protocol.topics import TopicPartition
@@ -67,6 +69,19 @@ class Catalog:
             return
         with suppress(msgspec.DecodeError, UnicodeError):  # settings, modes and deletions
             self.versions[record.key] = msgspec.json.decode(record.value, type=_Version)
+
+
+def begins_with_id(fetched: Fetched) -> bool:
+    """Return whether the first record of a read seems to refer to a schema."""
+    records = (record for batch in fetched.batches for record in batch.records()[0])
+    try:
+        first = next(records)
+    except StopIteration, KafkaError:  # a copy takes a batch even if it cannot be decoded
+        return False
+    return any(
+        schema_id_of(data, first.headers, key=is_key) is not None
+        for data, is_key in ((first.key, True), (first.value, False))
+    )
 
 
 class MissingSchemas:
