@@ -1,4 +1,4 @@
-"""The resources that a backup holds for its unsynced files."""
+"""The resources that a backup holds for its unsynced files, and who may read it."""
 
 from pathlib import Path
 
@@ -6,7 +6,7 @@ import psutil
 import pytest
 
 from kavka.client.copy.manifest import Manifest
-from kavka.client.copy.store import Store
+from kavka.client.copy.store import Store, locked
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime import platform
@@ -44,3 +44,15 @@ def test_files_beyond_the_limit_of_pins_are_still_saved(tmp_path, monkeypatch):
     assert pins(store) <= 5
     store.save()
     assert (tmp_path / "manifest.json").exists()
+
+
+@pytest.mark.parametrize(
+    ("directory", "manifest", "after"),
+    [(0o755, 0o644, 0o700), (0o755, 0o600, 0o755), (0o1777, 0o644, 0o1777)],
+)
+def test_a_writer_closes_a_backup_that_others_can_read(tmp_path, directory, manifest, after):
+    Store(tmp_path, Manifest("cluster")).save()
+    (tmp_path / "manifest.json").chmod(manifest)
+    tmp_path.chmod(directory)
+    with locked(tmp_path):
+        assert tmp_path.stat().st_mode & 0o7777 == after
