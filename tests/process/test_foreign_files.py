@@ -242,9 +242,9 @@ def instance_home(root: Path, foreign: Foreign) -> None:
         succeeds(f"instance delete volume --confirm volume --home {home.path}")
     settle("volume")
     wait_for("the deletion", lambda: not [*home.path.glob(".kavka-*")])
-    assert [each.name for each in volume.iterdir()] == ["lost+found"]
-    foreign.forget(volume)
-    assert (volume / "lost+found/#12").exists()
+    users = {Path(each).parts[0] for each in FILES}
+    users |= {"archive-7", "broker-2", "empty", "latest-8", "lost+found"}
+    assert {each.name for each in volume.iterdir()} == users
 
 
 @pytest.mark.parametrize(
