@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from kavka.client.settings import read_file
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
 from kavka.protocol.messages.k33_alter_configs import (
     AlterableConfig,
@@ -166,8 +167,8 @@ def test_certificates_are_replaced_for_new_connections(tmp_path: Path) -> None:
             check_api_versions(old)
             # Issue new certificates from the same CA, keeping the configured password.
             secret = tmp_path / "secret"
-            lines = (broker.certs / "server.tls.properties").read_text().splitlines()
-            secret.write_text(lines[1].partition("=")[2])
+            settings = read_file(str(broker.certs / "server.tls.properties"))
+            secret.write_text(settings["ssl.keystore.password"])
             generate(broker.certs, "--keep-ca", "--overwrite", "--password-file", str(secret))
             assert served_certificate(broker) == first, "no reload was requested"
             assert alter(broker, str(store)).responses[0].error_code == 0
