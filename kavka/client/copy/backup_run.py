@@ -12,7 +12,7 @@ from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.batches import cleaned_offset
 from kavka.client.copy.cluster import ClusterSide
 from kavka.client.copy.concurrency import for_each
-from kavka.client.copy.copier import Copier, Options
+from kavka.client.copy.copier import Copier
 from kavka.client.copy.manifest import Group, Span, Topic
 from kavka.client.copy.model import (
     READ_BYTES,
@@ -26,6 +26,7 @@ from kavka.client.copy.model import (
     TopicState,
     now_ms,
 )
+from kavka.client.copy.options import Options
 from kavka.client.copy.partition import Pair
 from kavka.client.copy.store import file_name
 from kavka.client.copy.stored import SUBJECT

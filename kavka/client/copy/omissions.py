@@ -3,8 +3,11 @@
 from typing import Final
 
 from kavka.client.connection import RETRIABLE_ERRORS
+from kavka.client.copy.backup import BackupSide
 from kavka.client.copy.cluster import ClusterSide
-from kavka.client.copy.model import Selector
+from kavka.client.copy.model import Selector, Side
+from kavka.client.copy.options import Options
+from kavka.client.copy.report import Report
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import INTERNAL_TOPICS, topic_name_problem
 
@@ -18,7 +21,47 @@ _ANY_NAME: Final = "kavka-copy-permission-check"  # only an ACL for all names co
 _NAMES_SHOWN: Final = 5
 
 
-async def unseen(source: ClusterSide, topics: Selector, groups: Selector | None) -> list[str]:
+class Omissions:
+    """What one run cannot get from its source, whether that is a cluster or a snapshot."""
+
+    def __init__(self, source: Side, options: Options) -> None:
+        self._source, self._options = source, options
+        self._unseen: list[str] | None = None  # errors, once the source has been asked
+
+    async def report_unseen(self, report: Report) -> None:
+        """Fail if all topics are wanted, but the source's user may not see them all."""
+        options, source = self._options, self._source
+        if options.topic_patterns or not isinstance(source, ClusterSide):
+            return
+        if self._unseen is None:  # not in each pass, since the source logs every denial
+            groups = None if options.group_patterns else options.groups
+            self._unseen = await _find_unseen(source, options.topics, groups)
+        report.errors += self._unseen
+
+    def forget_unseen(self) -> None:
+        """Make :meth:`report_unseen` ask the source again."""
+        self._unseen = None
+
+    def report_snapshot_errors(self, report: Report, *, wants_access: bool) -> None:
+        """Repeat the errors of the run that wrote the source, as losses if they matter now."""
+        options, source = self._options, self._source
+        if not isinstance(source, BackupSide):
+            return
+        for error in source.snapshot.errors:
+            text = f"Snapshot {source.snapshot.id} had an error: {error}"
+            if _affects_restore(
+                error,
+                options.groups,
+                names_topics=bool(options.topic_patterns),
+                names_groups=bool(options.group_patterns),
+                wants_access=wants_access,
+            ):
+                report.add_lost(text)
+            elif text not in report.warnings:
+                report.warnings.append(text)
+
+
+async def _find_unseen(source: ClusterSide, topics: Selector, groups: Selector | None) -> list[str]:
     """Return errors if the source would not list some wanted topics or groups.
 
     A broker denies a name whether or not it exists. So this asks for an arbitrary name, and for
@@ -58,7 +101,7 @@ async def unseen(source: ClusterSide, topics: Selector, groups: Selector | None)
     return errors
 
 
-def affects_restore(
+def _affects_restore(
     error: str, groups: Selector, *, names_topics: bool, names_groups: bool, wants_access: bool
 ) -> bool:
     """Return whether a restore lacks something because its snapshot's run had this error.

@@ -28,6 +28,11 @@ class Report(msgspec.Struct):
     absent_secrets: str = ""  # that a whole restore has not brought back, and how to get them
     snapshot: int | None = None  # the one that was written or restored
 
+    def add_not_copied(self, text: str) -> None:
+        """Add a line to :attr:`not_copied`, unless it is there."""
+        if text not in self.not_copied:
+            self.not_copied.append(text)
+
     def add_lost(self, text: str) -> None:
         """Add a line to :attr:`lost`, unless an earlier pass has."""
         if text not in self.lost:

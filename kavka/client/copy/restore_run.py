@@ -12,9 +12,10 @@ from typing import Final
 from kavka.client.admin.acls import Acl
 from kavka.client.copy import stored
 from kavka.client.copy.cluster import ClusterSide
-from kavka.client.copy.copier import Copier, Options
+from kavka.client.copy.copier import Copier
 from kavka.client.copy.lineage import Lineage, lineage_of, mark
 from kavka.client.copy.model import CopyError, GroupState
+from kavka.client.copy.options import Options
 from kavka.client.copy.partition import Pair
 from kavka.client.copy.restore import SnapshotSide
 from kavka.client.copy.stored import KEY_OPTION, Item
