@@ -4,7 +4,7 @@ from typing import Final
 
 from kavka.client.copy.model import CopyError
 from kavka.client.copy.report import Report
-from kavka.client.copy.stored import KEY_OPTION, Cipher, Item, Stored, counts, seal, summary
+from kavka.client.copy.stored import KEY_OPTION, Cipher, Item, Stored, counts, seal, summary, unseal
 from kavka.client.copy.stored_access import Reading, StoredAccess, is_denial
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30018_read_stored_data import BROKERS
@@ -42,13 +42,15 @@ async def take(
     if not stored.secrets:
         return stored
     if cipher is not None and has_secrets:
-        stored.sealed = seal(cipher, [each for each in given if each.fingerprint])
+        withheld = {each for each in items if each.value is None}
+        kept = _sealed_among(withheld, earlier, cipher)
+        stored.sealed = seal(cipher, [each for each in given if each.fingerprint] + kept)
         if earlier.sealed and earlier.sealed.key_id != stored.sealed.key_id:
             report.warnings.append(
                 "The secrets now have a new key. Update your other copies of the key file, since "
                 "a restore needs that key."
             )
-        if unreadable := len(items) - len(given):
+        if unreadable := len(items) - len(given) - len(kept):
             report.not_copied.append(
                 f"{unreadable} secret settings of brokers that are down, or cannot decrypt them."
             )
@@ -59,6 +61,13 @@ async def take(
             f"{KEY_OPTION}."
         )
     return stored
+
+
+def _sealed_among(withheld: set[Item], earlier: Stored, cipher: Cipher) -> list[Item]:
+    """Return the values that an earlier run has read of unchanged secrets. Raises CopyError."""
+    if not withheld or earlier.sealed is None:
+        return []
+    return [each for each in unseal(cipher, earlier.sealed) if each.withheld() in withheld]
 
 
 async def _read(
