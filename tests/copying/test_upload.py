@@ -6,6 +6,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
@@ -24,17 +25,25 @@ from tests.support.prerequisites import needs_programs
 pytestmark = needs_programs("rclone")
 
 
-def pauses(directory: Path) -> Iterator[None]:
-    """Run the upload, and stop it again and again, which leaves the files as a kill would."""
+def nightly_job() -> str:
     [job] = [b.text for b in blocks(ROOT / "docs/copy.md", "sh") if b.name == "#!/bin/sh"]
-    commands = re.findall(r"^(rclone .*) \|\| exit$", job.replace("$backup", "backup"), re.M)
-    assert commands
-    environment = os.environ | {
+    return job
+
+
+def with_remote(directory: Path) -> dict[str, str]:
+    return os.environ | {
         "RCLONE_CONFIG": os.devnull,
         "RCLONE_CONFIG_REMOTE_TYPE": "alias",
         "RCLONE_CONFIG_REMOTE_REMOTE": str(directory / "remote"),
-        "RCLONE_BWLIMIT": "8M",
     }
+
+
+def pauses(directory: Path) -> Iterator[None]:
+    """Run the upload, and stop it again and again, which leaves the files as a kill would."""
+    job = nightly_job().replace("$backup", "backup")
+    commands = re.findall(r"^(rclone .*) \|\| exit$", job, re.M)
+    assert commands
+    environment = with_remote(directory) | {"RCLONE_BWLIMIT": "8M"}
     for command in commands:
         with subprocess.Popen(shlex.split(command), cwd=directory, env=environment) as process:
             try:
@@ -106,3 +115,34 @@ def test_a_manifest_of_the_same_size_is_uploaded(tmp_path: Path) -> None:
         os.utime(manifest, (1e9, 1e9))
         list(pauses(tmp_path))
     assert (tmp_path / "remote/backup/manifest.json").read_text() == "new"
+
+
+@pytest.mark.long
+def test_the_job_of_an_empty_replacement_keeps_the_uploaded_backup(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path
+) -> None:
+    def night(broker: BrokerProcess) -> subprocess.CompletedProcess[str]:
+        job = (
+            nightly_job()
+            .replace("/etc/kavka", ".")
+            .replace("/var/lib/kavka-backup", "./backup")
+            .replace("kafka.example.org:9093 --from-config admin.properties", broker.bootstrap)
+            .replace("--secrets-key backup.key", "")
+        )
+        script = f'kavka() {{ {shlex.quote(sys.executable)} -m kavka "$@"; }}\n{job}'
+        return subprocess.run(
+            ["sh", "-c", script],
+            cwd=tmp_path,
+            env=with_remote(tmp_path),
+            capture_output=True,
+            text=True,
+        )
+
+    create(old, topic)
+    send(producer(old), topic, range(10))
+    assert night(old).returncode == 0
+    uploaded = restored(tmp_path / "remote/backup", tmp_path / "scratch")
+    shutil.rmtree(tmp_path / "backup")
+    done = night(new)
+    assert restored(tmp_path / "remote/backup", tmp_path / "scratch") == uploaded
+    assert done.returncode == 1 and "backup of another cluster" in done.stderr
