@@ -155,6 +155,18 @@ def test_a_topic_that_its_own_acls_hide_is_named(guarded: BrokerProcess, tmp_pat
     copy(guarded, tmp_path / "a", "--exclude-topic", "pay.*")
 
 
+def test_a_backup_fails_once_its_schemas_can_no_longer_be_continued(
+    guarded: BrokerProcess, tmp_path: Path
+) -> None:
+    fill(guarded, "_schemas")
+    must(guarded, f"acls --add {ME} --operation Describe --operation DescribeConfigs --topic *")
+    must(guarded, f"acls --add {ME} --operation Read --topic orders --topic _schemas")
+    assert "_schemas" in copy(guarded, tmp_path / "a", "--topic", "orders")["topics"]
+    must(guarded, f"acls --remove --force {ME} --operation Read --topic _schemas")
+    assert "--exclude-topic _schemas" in refusal(guarded, tmp_path / "a", "--topic", "orders")
+    copy(guarded, tmp_path / "a", "--topic", "orders", "--exclude-topic", "_schemas")
+
+
 def test_a_backup_of_one_topic_needs_no_right_to_read_the_schemas(
     guarded: BrokerProcess, tmp_path: Path
 ) -> None:

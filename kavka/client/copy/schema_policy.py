@@ -14,6 +14,10 @@ from kavka.protocol.messages.k30012_append_schemas import TOPIC as SCHEMAS_TOPIC
 from kavka.protocol.topics import TopicPartition
 
 _DENIED: Final = f"Schemas, because the source's user may not read {SCHEMAS_TOPIC}."
+_OUTDATED: Final = (
+    f"New schemas, because the source's user may no longer read {SCHEMAS_TOPIC}. Give it Read "
+    f"there, or pass --exclude-topic {SCHEMAS_TOPIC}."
+)
 _UNSELECTED: Final = f"Schemas. To copy them, select the topic {SCHEMAS_TOPIC}."
 
 
@@ -38,7 +42,10 @@ class SchemaPolicy:
             return {}
         is_wanted = self._target.is_backup and not self._options.excludes_schemas
         if _is_denied(schemas) or (is_wanted and await self._denies_fetch(schemas)):
-            report.add_not_copied(_DENIED)
+            if is_wanted and await self._target.topics(SCHEMAS_TOPIC.__eq__):
+                report.add_lost(_OUTDATED)  # a restore would trust the backup's schemas
+            else:
+                report.add_not_copied(_DENIED)
         elif is_wanted:
             return {SCHEMAS_TOPIC: schemas}
         elif self._target.is_backup:  # a cluster may have them, which the comparison shows
