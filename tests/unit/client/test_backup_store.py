@@ -48,7 +48,7 @@ def test_files_beyond_the_limit_of_pins_are_still_saved(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     ("directory", "manifest", "after"),
-    [(0o755, 0o644, 0o700), (0o755, 0o600, 0o755), (0o1777, 0o644, 0o1777)],
+    [(0o755, 0o644, 0o750), (0o750, 0o640, 0o750), (0o755, 0o600, 0o755), (0o1777, 0o644, 0o1777)],
 )
 def test_a_writer_closes_a_backup_that_others_can_read(tmp_path, directory, manifest, after):
     Store(tmp_path, Manifest("cluster")).save()
