@@ -94,7 +94,7 @@ def copied(
             transact(writer, "changelog", 10)
         wait_for("compaction", lambda: all(len(read(kafka, t)) <= 20 for t in TOPICS[4:]))
         await_end(kafka, "changelog", 44 * (number + 1))
-        copy(kafka, old, "--topic", "|".join(TOPICS))
+        copy(kafka, old, "--topic", "|".join(TOPICS), "--allow-loss")  # of the purged records
     copy(kafka, old, "--topic", "|".join(TOPICS), "--verify")
     assert all(read(old, name) == read(kafka, name) for name in TOPICS[:4])
     directory = tmp_path_factory.mktemp("earlier")
