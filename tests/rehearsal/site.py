@@ -240,7 +240,7 @@ class Site(ABC):
     def alter(self, entity: str, settings: dict[str, Any]) -> None:
         if settings:
             options = " ".join(f"--add-config '{name}={value}'" for name, value in settings.items())
-            self.kavka(f"configs alter {entity} {options}")
+            self.kavka(f"configs alter {entity} {options} --allow-loss")  # for time_base
 
     def config_of(self, topic: Topic) -> dict[str, str]:
         config = {}

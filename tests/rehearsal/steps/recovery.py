@@ -154,7 +154,7 @@ def _lift_safeguards(site: Cluster, undo_commands: list[str]) -> None:
     running = {str(each.id) for each in site.brokers}
     for line in undo_commands:
         if running.issuperset(re.findall(r"--broker (\d+)", line)):  # or else it is retired
-            site.kavka(line)
+            site.kavka(f"{line} --allow-loss")  # time_base may return to oversized segments
 
 
 @step("cluster-recovery.md#recover-zookeepers-data", by_hand, replicated)
