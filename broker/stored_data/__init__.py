@@ -1,1 +1,1 @@
-"""What users have stored in a cluster, as the items that a backup holds and a restore adds."""
+"""The data that users have stored, as the items that a backup holds and a restore adds."""

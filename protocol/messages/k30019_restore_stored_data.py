@@ -10,7 +10,7 @@ ITEMS_MAX: Final = 20  # in one request; an item can have 512 KiB
 
 
 class Outcome(IntEnum):
-    """What has become of an item."""
+    """The outcome for one item."""
 
     STORED = 0  # now, or earlier
     KEPT = 1  # the cluster keeps its own instead

@@ -1,4 +1,4 @@
-"""What a cluster hides from the user who copies it, and which restores lack it later."""
+"""The topics and groups that a source hides from its user, and the restores that lack them."""
 
 from typing import Final
 
@@ -22,7 +22,7 @@ _NAMES_SHOWN: Final = 5
 
 
 class Omissions:
-    """What one run cannot get from its source, whether that is a cluster or a snapshot."""
+    """The data that one run cannot get from its source, which is a cluster or a snapshot."""
 
     def __init__(self, source: Side, options: Options) -> None:
         self._source, self._options = source, options

@@ -1,4 +1,4 @@
-"""What the user has asked a copy to do."""
+"""The options of a copy."""
 
 from collections.abc import Mapping
 from typing import Literal, NamedTuple

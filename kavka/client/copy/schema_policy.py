@@ -1,4 +1,4 @@
-"""What a copy does about schemas: take them along, compare them, or note that it lacks them."""
+"""The handling of schemas in a copy: include them, compare them, or note their absence."""
 
 from typing import Final
 

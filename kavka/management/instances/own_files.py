@@ -30,7 +30,7 @@ _SEGMENT_NAME: Final = (
 
 
 class _Layout(NamedTuple):
-    """What Kavka creates in one kind of directory."""
+    """The entries that Kavka creates in one kind of directory."""
 
     has_file: Callable[[str], object]
     subdirectory: "Callable[[str], _Layout | None]" = lambda name: None
