@@ -42,6 +42,7 @@ public class Clients {
     static final int RECORDS_PER_HEADERS = 4; // among varied records
     static final byte[] TRACE_ID = new byte[16];
     static final byte[] EVENT_TYPE = "updated".getBytes();
+    static final List<String> STATUSES = List.of("created", "paid", "shipped", "cancelled");
     static final long TICK_NANOS = 500_000;
     static final long DRAIN_NANOS = 60_000_000_000L;
 
@@ -79,6 +80,31 @@ public class Clients {
             }
         }
         return found;
+    }
+
+    /** Returns a value that compresses to about a half. */
+    static byte[] noisyValue(Random random, int length) {
+        var noise = new byte[length / 2];
+        random.nextBytes(noise);
+        return Arrays.copyOf(noise, length);
+    }
+
+    /** Returns JSON orders with the same field names and different values, cut to the length. */
+    static byte[] jsonValue(Random random, int length) {
+        var text = new StringBuilder();
+        while (text.length() < length) {
+            text.append(String.format(
+                    Locale.ROOT,
+                    "{\"order\":\"%016x\",\"customer\":%d,\"status\":\"%s\",\"currency\":\"EUR\","
+                            + "\"items\":[{\"sku\":\"A-%05d\",\"quantity\":%d,\"price\":%.2f}]}",
+                    random.nextLong(),
+                    random.nextInt(1_000_000),
+                    STATUSES.get(random.nextInt(STATUSES.size())),
+                    random.nextInt(100_000),
+                    random.nextInt(1, 10),
+                    random.nextDouble(500)));
+        }
+        return Arrays.copyOf(text.toString().getBytes(), length);
     }
 
     /** Starts an application that stores each key's latest value, and writes every update. */
@@ -127,12 +153,11 @@ public class Clients {
             rate = Integer.parseInt(load.getProperty("rate"));
             int size = Integer.parseInt(load.getProperty("size"));
             varied = Boolean.parseBoolean(load.getProperty("varied"));
+            boolean json = Boolean.parseBoolean(load.getProperty("json"));
             var random = new Random(1);
             for (int number = 0; number < VALUES; number++) {
                 int length = varied ? random.nextInt(size / 5, size * 9 / 5 + 1) : size;
-                var noise = new byte[length / 2];
-                random.nextBytes(noise);
-                values[number] = Arrays.copyOf(noise, length); // compresses to about a half
+                values[number] = json ? jsonValue(random, length) : noisyValue(random, length);
             }
             if (Boolean.parseBoolean(load.getProperty("keyed"))) {
                 for (int number = 0; number < KEYS; number++) {

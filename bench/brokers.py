@@ -135,6 +135,13 @@ class Control(Kavka):
     name = "control"
 
 
+class Interpreted(Kavka):
+    """This Kavka as it runs without the extra ``fast``."""
+
+    name = "interpreted"
+    program = ("-c", "import sys, kavka.__main__ as m; sys.modules['numba'] = None; m.main()")
+
+
 def installed_for(interpreter: Path) -> BrokerFactory:
     """Return a factory for the Kavka of another interpreter, to measure a change."""
 

@@ -42,6 +42,7 @@ class Load(NamedTuple):
     producers: int = 1  # they take turns; several only with Java, and without transactions
     transaction_ms: int = 0  # how often the producer commits a transaction; 0 for no transactions
     varied: bool = False  # keys and values vary in size, and some records have headers; only Java
+    json: bool = False  # values are JSON text instead of half noise, half zeros; only Java
     streamed: bool = False  # the records reach the consumer through a Kafka Streams application
 
     @property
@@ -148,6 +149,7 @@ class JavaSession:
                 "rate": load.rate,
                 "keyed": load.keyed,
                 "varied": load.varied,
+                "json": load.json,
                 "producers": load.producers,
             },
             "producer": {**connection, **load.producer},

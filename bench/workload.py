@@ -5,7 +5,7 @@ import math
 from collections.abc import Iterator, Mapping
 from typing import Final, Literal, NamedTuple
 
-from bench.brokers import Kafka, jvms_of
+from bench.brokers import jvms_of
 from bench.clients import (
     JavaSession,
     Jvm,
@@ -34,7 +34,6 @@ class Workload(NamedTuple):
     brokers: int = 1
     secured: bool = False
     topic_config: Mapping[str, str] = {}
-    kavka_config: Mapping[str, str] = {}  # further topic configs, which Kafka does not have
 
 
 class Target(NamedTuple):
@@ -70,10 +69,7 @@ class Driver:
         self.topic = new_topic_name()
         self._load = workload.load
         self._stored = self._load.partitions
-        config = dict(workload.topic_config)
-        if self.cluster.name != Kafka.name:
-            config.update(workload.kavka_config)
-        self.cluster.create(self.topic, self._load.partitions, config)
+        self.cluster.create(self.topic, self._load.partitions, workload.topic_config)
         self.topics = [self.topic]
         if self._load.streamed:
             output, changelog = streams_topics(self.topic)

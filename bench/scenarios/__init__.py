@@ -4,6 +4,7 @@ from typing import Final
 
 SCENARIOS: Final = {
     "workloads": 17,
+    "validation": 12,
     "sparse": 12,
     "overload": 50,
     "flavour": 3,

@@ -31,6 +31,7 @@ _FEW: Final = Load(12, 200, 20_000)
 _MANY: Final = Load(100, 200, 20_000)
 _LARGER: Final = Load(100, 1024, 5_000)
 _SMALL: Final = Load(48, 100)
+_JSON: Final = Load(12, 200, json=True)
 _COMPACTED: Final = {"cleanup.policy": "compact"}
 _SYNCED: Final = {"flush.messages": "1"}
 _REFERENCE: Final = Load(30, 1024, keyed=False, consumed=False)
@@ -45,12 +46,6 @@ ROWS: Final = {
     "librdkafka-100": Workload("librdkafka, 100 partitions, 200 B, 20,000/s", "librdkafka", _MANY),
     "librdkafka-sasl-ssl": Workload(
         "librdkafka, 100 partitions, 1 KB, 5,000/s, SASL_SSL", "librdkafka", _LARGER, secured=True
-    ),
-    "validated": Workload(
-        "Full validation, 12 partitions, 200 B, 20,000/s",
-        "java",
-        _FEW,
-        kavka_config={"validate.all.batches": "true"},
     ),
     "compacted": Workload(
         "Compacted, lz4, 12 partitions, 200 B, 20,000/s",
@@ -70,6 +65,17 @@ ROWS: Final = {
         Load(12, 200, 5_000, streamed=True),
     ),
     "flat-out": Workload("Java, 12 partitions, 200 B, flat out", "java", Load(12, 200)),
+    "small-flat-out": Workload("Java, 48 partitions, 100 B, flat out", "java", _SMALL),
+    "lz4-flat-out": Workload(
+        "lz4, JSON, 12 partitions, 200 B, flat out",
+        "java",
+        _JSON._replace(producer={"compression.type": "lz4"}),
+    ),
+    "zstd-flat-out": Workload(
+        "zstd, JSON, 12 partitions, 200 B, flat out",
+        "java",
+        _JSON._replace(producer={"compression.type": "zstd"}),
+    ),
     "compacted-flat-out": Workload(
         "Compacted, 48 partitions, 100 B, flat out",
         "java",
@@ -147,15 +153,19 @@ _MANY_REQUESTS: Final = Workload(
 
 
 def run(run: Run) -> None:
+    compare(run, [ROWS[name] for name in run.options.rows or ROWS if name in ROWS], run.full)
+
+
+def compare(run: Run, rows: Sequence[Workload], makes: Sequence[BrokerFactory]) -> None:
+    """Measure each of the rows with each of the contenders."""
     if not Kafka.available():
         run.results.note("Skipped: this scenario needs a JDK and Maven.")
         return
-    rows = [ROWS[name] for name in run.options.rows or ROWS if name in ROWS]
     with java_clients() as jvm:
         for size in sorted({row.brokers for row in rows}):
             chosen = [row for row in rows if row.brokers == size]
             with contextlib.ExitStack() as stack:
-                targets = [stack.enter_context(_target(make, size, jvm)) for make in run.full]
+                targets = [stack.enter_context(_target(make, size, jvm)) for make in makes]
                 # The clients are warmed together with Kafka, if it takes part.
                 lead = max(targets, key=lambda target: target.cluster.name == Kafka.name)
                 _warm_request_path(run, lead, any(row.secured for row in chosen))
