@@ -17,8 +17,9 @@ from kavka.runtime.host_name import reverse_host_name
 from kavka.runtime.texts import tr
 from kavka.runtime.tls_defaults import default_context
 
-# Some mail clients hide a folded subject line, and not every server accepts 8-bit text.
-_POLICY: Final = SMTP.clone(max_line_length=900, cte_type="7bit")
+_LINE_MAX: Final = 76  # of encoded text, in a body (RFC 2045) and in a header (RFC 2047)
+# Not every server accepts 8-bit text.
+_POLICY: Final = SMTP.clone(max_line_length=_LINE_MAX, cte_type="7bit", refold_source="none")
 _QUIT_SECONDS: Final = 5.0
 _AUTHENTICATED: Final = 235
 _PERMANENT: Final = 500
@@ -58,11 +59,11 @@ def compose(target: Mail, subject: str, text: str) -> EmailMessage:
 
 
 def _set_subject(mail: EmailMessage, subject: str) -> None:
-    if "=?" in subject:
-        # The library or the reader would decode it as an encoded word (RFC 2047).
-        mail.set_raw("Subject", Header(subject, "utf-8", header_name="Subject").encode())
-    else:
-        mail["Subject"] = subject
+    # A reader would decode "=?" as an encoded word. Plain text stays on one line, because some mail
+    # clients hide a folded subject.
+    if not subject.isascii() or "=?" in subject:
+        subject = Header(subject, "utf-8", _LINE_MAX, header_name="Subject").encode()
+    mail.set_raw("Subject", subject)
 
 
 def submit(

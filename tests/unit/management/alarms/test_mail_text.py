@@ -1,5 +1,6 @@
 """Users' names stay text in an email."""
 
+import re
 from email import message_from_bytes, policy
 from types import SimpleNamespace
 
@@ -28,3 +29,21 @@ def test_the_reader_sees_the_name(name: str, shown: str | None) -> None:
     received = message_from_bytes(sent, policy=policy.default)
     assert received["Subject"] == received.get_content().strip() == f"Lag of {shown or name}"
     assert "Bcc" not in received
+
+
+@pytest.mark.parametrize("name", ["účetní " * 25 + "x", "鳥" * 150, "=?" + "a" * 150], ids=range(3))
+def test_encoded_text_keeps_the_limits_of_lines_and_words(name: str) -> None:
+    target = SimpleNamespace(
+        sender=f"{'Účetní ' * 12}<a@example.org>", recipients=["b@example.org"]
+    )
+    text = f"{name * 10}\n"
+    sent = compose(target, name, text).as_bytes()
+    assert max(map(len, sent.splitlines())) <= 76
+    assert max(map(len, re.findall(rb"=\?utf-8\S+", sent))) <= 75
+    received = message_from_bytes(sent, policy=policy.default)
+    assert (received["Subject"], received.get_content().strip()) == (name, text.strip())
+
+
+def test_a_plain_subject_stays_on_one_line() -> None:
+    subject = "Lag of billing " * 10 + "is high"
+    assert f"Subject: {subject}\r\n".encode() in compose(TARGET, subject, "").as_bytes()
