@@ -60,11 +60,19 @@ class Schema(ABC):
         """A text that is equal for two schemas if a subject treats them as one version."""
         return self.text
 
+    def resolved_text(self, *, normalize: bool) -> str:
+        """Return the text with the referenced types written out, which only Avro can express.
+
+        Raises InvalidSchema if that text would exceed a limit, or define a name twice.
+        """
+        return self.normalized_text if normalize else self.text
+
     def formatted(self, format: str | None) -> str:
         """Return the schema's text in the format that a REST request's ``format`` parameter names.
 
-        For a Protobuf schema, the format ``"serialized"`` gives a base64-encoded
-        ``FileDescriptorProto``. In all other cases, the result is :attr:`text`.
+        For Avro, ``"resolved"`` gives :meth:`resolved_text`. For Protobuf, ``"serialized"`` gives a
+        base64-encoded ``FileDescriptorProto``, and ``"ignore_extensions"`` the text without
+        extensions and custom options. In all other cases, the result is :attr:`text`.
         """
         return self.text
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from kavka.schemas import json_text
 from kavka.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
+from kavka.schemas.errors import InvalidSchema, show
 
 
 def print_schema(root: Type, defined: Iterable[Type], *, normalize: bool) -> str:
@@ -22,14 +23,36 @@ def print_schema(root: Type, defined: Iterable[Type], *, normalize: bool) -> str
     return json_text.dumps(document)
 
 
+def named_types(root: Type) -> set[Type]:
+    """Return the named types that a schema uses. Raises InvalidSchema if a name has two meanings.
+
+    A schema that is referenced on two paths may have been parsed twice, so names can repeat.
+    """
+    seen: set[Type] = set()
+    definitions: dict[str, Any] = {}
+    pending = [root]
+    while pending:
+        avro = pending.pop()
+        if avro in seen:
+            continue
+        seen.add(avro)
+        pending += [*avro.children, *(field.type for field in avro.fields.values())]
+        if avro.name:
+            definition = _Printer([avro], normalize=True).type(avro, "")
+            if definitions.setdefault(avro.name, definition) != definition:
+                raise InvalidSchema(f"the type {show(avro.name)} has two different definitions")
+    return {each for each in seen if each.name}
+
+
 class _Printer:
     def __init__(self, defined: Iterable[Type], normalize: bool) -> None:
-        self._unprinted = set(defined)
+        self._defined = set(defined)
+        self._printed: set[str] = set()
         self._normalize = normalize
 
     def type(self, avro: Type, namespace: str) -> Any:
-        if avro in self._unprinted:
-            self._unprinted.remove(avro)
+        if avro in self._defined and avro.name not in self._printed:
+            self._printed.add(avro.name)
             return self._definition(avro, namespace)
         if avro.name:
             return self._name(avro.name, namespace)

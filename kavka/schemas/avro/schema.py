@@ -9,10 +9,11 @@ from kavka.schemas import json_text
 from kavka.schemas.avro import compatibility, decoder, encoder
 from kavka.schemas.avro.model import Type
 from kavka.schemas.avro.parser import Parser
-from kavka.schemas.avro.printer import print_schema
-from kavka.schemas.base import Schema, Vocabulary, all_references
+from kavka.schemas.avro.printer import named_types, print_schema
+from kavka.schemas.base import Schema, Vocabulary, all_references, describe_limit
+from kavka.schemas.errors import InvalidSchema
 from kavka.schemas.incompatibility import Incompatibility
-from kavka.schemas.limits import Budget
+from kavka.schemas.limits import Budget, LimitExceeded
 
 _STRING_OR_COMMENT: Final = re.compile(
     r""""(?:[^"\\]++|\\.)*+"?|(//[^\r\n]*|/\*.*?\*/)|/\*.*""", re.DOTALL
@@ -37,6 +38,16 @@ class AvroSchema(Schema):
     @cached_property
     def normalized_text(self) -> str:
         return print_schema(self._root, self._defined.values(), normalize=True)
+
+    def resolved_text(self, *, normalize: bool) -> str:
+        try:
+            return print_schema(self._root, named_types(self._root), normalize=normalize)
+        except (LimitExceeded, RecursionError) as error:
+            reason = f"the resolved schema is too complex: {describe_limit(error)}"
+            raise InvalidSchema(reason) from None
+
+    def formatted(self, format: str | None) -> str:
+        return self.resolved_text(normalize=False) if format == "resolved" else self.text
 
     @cached_property
     def _vocabulary(self) -> Vocabulary:

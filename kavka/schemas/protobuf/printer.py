@@ -6,6 +6,7 @@ by its index in the file.
 
 import heapq
 import math
+import re
 from collections import deque
 from collections.abc import Iterable, Sequence
 from itertools import groupby, islice
@@ -40,6 +41,7 @@ from kavka.schemas.protobuf.tokens import portable_number, quote
 
 _ENTRY_PARTS: Final = {"name", "field", "options", "oneof_decl"}
 _ENTRY_OPTIONS: Final = descriptor_pb2.MessageOptions(map_entry=True).SerializeToString()
+_CUSTOM_OPTION: Final = re.compile(r"\((?!\.?confluent\.)")
 _MAX_NAMESAKES: Final = 10  # keeps printing linear if a scope has many messages of one name
 _KEYWORDS: Final = {
     *SCALARS,
@@ -69,20 +71,31 @@ class _Member(NamedTuple):
     """The index and descriptor of the map entry or group that is printed as part of the field."""
 
 
-def print_file(compiled: CompiledFile, *, normalize: bool = False, regroup: bool = False) -> str:
+def print_file(
+    compiled: CompiledFile,
+    *,
+    normalize: bool = False,
+    regroup: bool = False,
+    extensions: bool = True,
+) -> str:
     """Print a file. ``regroup`` orders its statements by kind, as Confluent's clients do.
 
-    That can change message indexes, so regrouped text serves only for comparing schemas.
+    That can change message indexes, so regrouped text serves only for comparing schemas. Without
+    ``extensions``, the text has no extension ranges or fields, and of the custom options only
+    Confluent's.
     """
-    return "\n".join(_Printer(compiled, normalize, regroup).file()) + "\n"
+    return "\n".join(_Printer(compiled, normalize, regroup, extensions).file()) + "\n"
 
 
 class _Printer:
-    def __init__(self, compiled: CompiledFile, normalize: bool, regroup: bool) -> None:
+    def __init__(
+        self, compiled: CompiledFile, normalize: bool, regroup: bool, extensions: bool
+    ) -> None:
         self._compiled = compiled
         self._file = compiled.descriptor
         self._normalize = normalize
         self._regroup = regroup
+        self._with_extensions = extensions
 
     def file(self) -> list[str]:
         file = self._file
@@ -123,7 +136,8 @@ class _Printer:
             if not (keeps_entries and each.options.map_entry):
                 definable.setdefault(f".{qualify(scope, each.name)}", deque()).append((index, each))
         fields = [] if isinstance(parent, File) else self._fields(parent, scope, definable)
-        extensions = self._extensions([_claim(each, definable) for each in parent.extension], scope)
+        extending = parent.extension if self._with_extensions else ()
+        extensions = self._extensions([_claim(each, definable) for each in extending], scope)
         if self._regroup:
             lines = self._messages_last([*fields, *extensions], messages, scope)
         else:
@@ -258,6 +272,7 @@ class _Printer:
             f"extensions {_range(each.start, each.end - 1, MAX_FIELD_NUMBER)}"
             f"{_brackets(self._options(each, scope))};"
             for each in message.extension_range
+            if self._with_extensions
         ]
         return _block(
             header,
@@ -306,7 +321,10 @@ class _Printer:
         if not element.HasField("options"):
             return []
         pool = self._compiled.pool
-        return list(print_options(element.options, pool, lambda name: self._extension(name, scope)))
+        options = print_options(element.options, pool, lambda name: self._extension(name, scope))
+        if self._with_extensions:
+            return list(options)
+        return [each for each in options if not _CUSTOM_OPTION.match(each)]
 
     def _option_statements(self, element: Any, scope: str) -> list[str]:
         return [f"option {option};" for option in self._options(element, scope)]

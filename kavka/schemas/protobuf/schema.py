@@ -63,6 +63,8 @@ class ProtobufSchema(Schema):
         return print_file(self._compiled, regroup=True)
 
     def formatted(self, format: str | None) -> str:
+        if format == "ignore_extensions":
+            return print_file(self._compiled, extensions=False)
         if format != "serialized":
             return self.text
         if self._compiled.problem:
