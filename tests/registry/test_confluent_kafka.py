@@ -9,11 +9,13 @@ from confluent_kafka import schema_registry as confluent
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
+from confluent_kafka.schema_registry.rule_registry import RuleRegistry
+from confluent_kafka.schema_registry.serde import RuleExecutor
 from confluent_kafka.serialization import MessageField, SerializationContext
 
 from tests.registry.samples import LINE, ORDER, PROTO_SOURCES, VALUE
 from tests.support.protoc import message_class, new_pool, run_protoc
-from tests.support.registry_client import avro
+from tests.support.registry_client import avro, versions
 
 CONFIGS = {
     "auto-register": {},
@@ -96,6 +98,71 @@ def test_protobuf_descriptors_match_schemas_registered_as_text(
     decoded = {**VALUE, "at": datetime(1970, 1, 1, 0, 1, tzinfo=UTC)}
     exchange(k, serializer, ProtobufDeserializer(order_class, {}, reader), value, decoded)
     assert reader.get_versions("shop/line.proto") == reader.get_versions("orders-value") == [1]
+
+
+class Recorder(RuleExecutor):
+    """The executor of a rule that only notes when it runs."""
+
+    def __init__(self):
+        self.modes = []
+
+    def type(self):
+        return "RECORD"
+
+    def transform(self, context, message):
+        self.modes.append(context.rule_mode.name)
+        return message
+
+
+@pytest.mark.parametrize("config", ["auto-register", "look-up", "latest"])
+@pytest.mark.parametrize("kind", ["AVRO", "JSON", "PROTOBUF"])
+def test_references_and_rules_in_a_context(k, registry, reader, order_class, kind, config):
+    """The writer's URL has the context. The reader knows nothing of it, and its ids collide."""
+    name, imported, text = {
+        "AVRO": ("shop.Line", LINE, ORDER),
+        "JSON": (
+            "line.json",
+            "{}",
+            '{"title": "O", "properties": {"line": {"$ref": "line.json"}}}',
+        ),
+        "PROTOBUF": ("shop/line.proto", *PROTO_SOURCES.values()),
+    }[kind]
+    for field in "ab":
+        registry.register("unrelated", avro(field))
+    rule = {"name": "note", "kind": "TRANSFORM", "mode": "WRITEREAD", "type": "RECORD"}
+    registry.call("PUT", "/config/:.site:orders-value", {"defaultRuleSet": {"domainRules": [rule]}})
+    registry.register(f":.site:{name}", imported, schemaType=kind)
+    references = [{"name": name, "subject": name, "version": 1}]
+    registry.register(":.site:orders-value", text, schemaType=kind, references=references)
+
+    recorder, rules = Recorder(), RuleRegistry()
+    rules.register_executor(recorder)
+    writer = confluent.SchemaRegistryClient({"url": f"{k.schema_registry_url}/contexts/.site"})
+    schema = confluent.Schema(text, kind, [confluent.SchemaReference(name, name, 1)])
+    options = {"conf": CONFIGS[config], "rule_registry": rules}
+    value = order_class(**VALUE) if kind == "PROTOBUF" else VALUE
+    if kind == "AVRO":
+        serializer = AvroSerializer(writer, schema, **options)
+        deserializer = AvroDeserializer(reader, rule_registry=rules)
+    elif kind == "JSON":
+        serializer = JSONSerializer(schema, writer, **options)
+        deserializer = JSONDeserializer(None, schema_registry_client=reader, rule_registry=rules)
+    else:
+        serializer = ProtobufSerializer(order_class, writer, **options)
+        deserializer = ProtobufDeserializer(order_class, {}, reader, rule_registry=rules)
+    context = SerializationContext("orders", MessageField.VALUE)
+    assert deserializer(serializer(value, context), context) == value
+    # Only a serializer that fetches the latest version runs the rules that its own schema lacks.
+    assert recorder.modes == (["WRITE", "READ"] if config == "latest" else ["READ"])
+    assert registry.get(versions(":.site:orders-value")) == [1]
+
+
+@pytest.mark.parametrize("config", ["auto-register", "look-up"])
+def test_a_generated_avro_schema_finds_the_one_with_references(k, writer, reader, config):
+    prepare(k, "look-up", "AVRO", "shop.Line", LINE, ORDER)
+    serializer = AvroSerializer(writer, ORDER.replace('"shop.Line"', LINE), conf=CONFIGS[config])
+    exchange(k, serializer, AvroDeserializer(reader), VALUE, VALUE)
+    assert reader.get_versions("orders-value") == [1]
 
 
 def test_one_client_can_write_and_read_protobuf(k, writer, order_class):

@@ -44,6 +44,8 @@ class Registered(Definition, frozen=True):
     id: int = 0
     guid: UUID | None = None
     ts: int | None = None
+    is_new: bool | None = None
+    """Whether a registration added this version. Only Kavka's registry says so."""
 
 
 class Use(msgspec.Struct, frozen=True):
@@ -56,6 +58,11 @@ class Use(msgspec.Struct, frozen=True):
 class _Id(msgspec.Struct):
     id: int
     context: str = "."
+
+
+class _Added(msgspec.Struct, rename="camel"):
+    id: int
+    is_new: bool | None = None
 
 
 class _Verdict(msgspec.Struct):
@@ -166,8 +173,9 @@ class RegistryClient:
     ) -> Registered:
         """Register a schema, unless the subject already has it, and return its version."""
         path = ("subjects", subject, "versions")
-        await self._request(_Id, "POST", *path, body=definition, normalize=normalize)
-        return await self.look_up(subject, definition, normalize=normalize)
+        added = await self._request(_Added, "POST", *path, body=definition, normalize=normalize)
+        found = await self.look_up(subject, definition, normalize=normalize)
+        return msgspec.structs.replace(found, is_new=added.is_new)
 
     async def look_up(
         self, subject: str, definition: Definition, *, normalize: bool = False

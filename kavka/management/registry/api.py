@@ -70,6 +70,8 @@ names the action after the handler: ``register_schema`` is logged as RegisterSch
 """
 _PATTERNS: Final = [(path.split("/") if path else [], each) for path, each in _ROUTES.items()]
 _QUERY_FIELDS_MAX: Final = 200
+# The names under which confluent-kafka for Python sends two parameters.
+_SPELLINGS: Final = {"deleted_only": "deletedOnly", "reference_format": "referenceFormat"}
 
 
 class Reply(NamedTuple):
@@ -89,6 +91,8 @@ async def respond(
         if len(segments) > 2 and segments[0] == "contexts":
             context, segments = subjects.context_named(segments[1]), segments[2:]
         handler, arguments = _route(method, segments)
+        if any(query.get("findTags", ())):
+            raise RegistryError(Code.BAD_REQUEST, "findTags is not supported")
         action = handler.__name__.title().replace("_", "")
         call = Call(registry, caller, action, context, query, body)
         with call.doubting_absence():
@@ -121,11 +125,12 @@ def _parse(target: str) -> tuple[list[str], dict[str, list[str]]]:
     path, _, query = target.partition("?")
     try:
         segments = [unquote(each, errors="strict") for each in path.split("/") if each]
-        return segments, parse_qs(
+        parameters = parse_qs(
             query, keep_blank_values=True, errors="strict", max_num_fields=_QUERY_FIELDS_MAX
         )
     except ValueError as error:
         raise RegistryError(Code.BAD_REQUEST, f"The URL is malformed: {error}") from None
+    return segments, {_SPELLINGS.get(name, name): values for name, values in parameters.items()}
 
 
 def _route(method: str, segments: list[str]) -> tuple[_Handler, list[str]]:

@@ -9,6 +9,7 @@ import msgspec
 from kavka.management.registry import limits, subjects
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.model import LATEST
+from kavka.management.registry.parsing import FORMATS
 from kavka.management.registry.service import Registry, View
 from kavka.management.registry.state import State
 from kavka.protocol.errors import ErrorCode
@@ -91,6 +92,14 @@ class Call:
 
     def flag(self, name: str) -> bool:
         return (self.text(name) or "").lower() == "true"
+
+    def format(self) -> str | None:
+        """Return the parameter ``format``, which is one of ``FORMATS``, or None."""
+        format = (self.text("format") or "").strip().lower()
+        if format and format not in FORMATS:
+            message = f"The format {show(format)} is not supported. Use one of {', '.join(FORMATS)}"
+            raise RegistryError(Code.BAD_REQUEST, message)
+        return format or None
 
     def qualify(self, subject: str) -> str:
         return subjects.qualify(subject, self.context)

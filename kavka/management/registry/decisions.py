@@ -7,13 +7,13 @@ request.
 
 import re
 from collections.abc import Container, Iterable, Sequence
-from functools import reduce
 from typing import Final, NamedTuple
 from uuid import UUID
 
 import msgspec
 
-from kavka.management.registry import limits, records, subjects
+from kavka.management.registry import contracts, limits, records, subjects
+from kavka.management.registry.contracts import property_of
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.model import (
     IMPORT,
@@ -22,9 +22,7 @@ from kavka.management.registry.model import (
     READWRITE,
     Config,
     Content,
-    Metadata,
     Reference,
-    RuleSet,
     SchemaRequest,
     Version,
 )
@@ -61,14 +59,10 @@ def content_of(state: State, subject: str, request: SchemaRequest) -> Content:
         references = _pinned(state, subject, request.references or ())
     else:  # the request changes only the metadata or rules
         kind, text, references = previous.type, previous.text, previous.references
-    metadata, rule_set = request.metadata, request.rule_set
+    content = Content(kind, text, references, request.metadata, request.rule_set)
     if state.mode(subject) != IMPORT:
-        config = state.config(subject)
-        metadata = previous.metadata if metadata is None else metadata
-        rule_set = previous.rule_set if rule_set is None else rule_set
-        metadata = _merged(Metadata(), config.default_metadata, metadata, config.override_metadata)
-        rule_set = _merged(RuleSet(), config.default_rule_set, rule_set, config.override_rule_set)
-    content = Content(kind, text, references, metadata, rule_set)
+        content = contracts.inherited(content, previous, _next_number(state, subject))
+        content = contracts.configured(content, state.config(subject))
     _check_contract_size("The metadata and rules are", content.contract)
     return content
 
@@ -88,42 +82,38 @@ def _pinned(state: State, subject: str, references: Sequence[Reference]) -> tupl
     return tuple(pinned)
 
 
-def _merged[Part: (Metadata, RuleSet)](empty: Part, *parts: Part | None) -> Part | None:
-    merged = reduce(lambda a, b: a if b is None else a.updated(b), parts, empty)
-    return None if merged == empty else merged
+def _next_number(state: State, subject: str) -> int:
+    existing = state.versions(subject, deleted=True)
+    return existing[-1].number + 1 if existing else 1
 
 
-def candidates(
-    state: State, subject: str, request: SchemaRequest, content: Content, *, deleted: bool
-) -> list[Version]:
-    """Return the subject's versions that may hold the request's schema, newest first.
+def candidates(versions: list[Version], request: SchemaRequest, content: Content) -> list[Version]:
+    """Return those of ``versions`` that may hold the request's schema, newest first.
 
-    Everything except the schema text is compared. A request without metadata or rules matches
-    versions with any metadata or rules, because serializers do not send them.
+    Everything except the schema's text and references is compared.
     """
     return [
         each
-        for each in reversed(state.versions(subject, deleted=deleted))
+        for each in reversed(versions)
         if each.content.type == content.type
-        and set(each.content.references) == set(content.references)
-        and (request.metadata is None or _same(each.content.metadata, content.metadata))
-        and (request.rule_set is None or _same(each.content.rule_set, content.rule_set))
+        and contracts.matches(each, request, content)
         and request.wanted_id in (None, each.id)
         and request.wanted_version in (None, each.number)
     ]
 
 
-def _same[Part: (Metadata, RuleSet)](first: Part | None, second: Part | None) -> bool:
-    """Return whether two metadata objects or two rule sets are equal, ignoring empty fields.
-
-    Other registry implementations may store empty fields differently.
-    """
-    return _without_empty_fields(first) == _without_empty_fields(second)
-
-
-def _without_empty_fields(part: Metadata | RuleSet | None) -> dict[str, object]:
-    fields = {} if part is None else msgspec.structs.asdict(part)
-    return {name: value for name, value in fields.items() if value}
+def reusable(state: State, subject: str, request: SchemaRequest) -> list[Version]:
+    """Return the versions with which a registration may answer, instead of adding one."""
+    versions = state.versions(subject)
+    if request.version == LATEST:  # the schema must be the latest afterwards
+        versions = versions[-1:]
+    if state.mode(subject) == IMPORT:
+        guid = _requested_guid(request)
+        return [each for each in versions if guid in (None, each.guid)]
+    config = state.config(subject)
+    if not config.has_contract:
+        return versions
+    return [each for each in versions if contracts.satisfies(each.content, config)]
 
 
 def versions_to_compare(state: State, subject: str, content: Content) -> list[Version]:
@@ -146,10 +136,6 @@ def is_checked_strictly(state: State, subject: str, content: Content) -> bool:
     if content.type == "AVRO" and state.config(subject).validate_new_schemas is False:
         return False
     return all(each.content.text != content.text for each in state.versions(subject))
-
-
-def property_of(content: Content, name: str) -> str | None:
-    return ((content.metadata and content.metadata.properties) or {}).get(name)
 
 
 def check_mode(state: State, subject: str, request: SchemaRequest) -> None:
@@ -184,7 +170,7 @@ def register(
         target = state.find(subjects.qualify(each.subject, context), each.version)
         if target is None or (target.deleted and state.mode(subject) != IMPORT):
             raise missing_reference(each)
-    next_number = existing[-1].number + 1 if existing else 1
+    next_number = _next_number(state, subject)
     number = request.wanted_version or next_number
     if request.wanted_id is not None:
         schema_id, guid = request.wanted_id, _imported_guid(state, subject, request, content)
@@ -213,14 +199,18 @@ def register(
     return Plan(written, version)
 
 
-def _imported_guid(state: State, subject: str, request: SchemaRequest, content: Content) -> UUID:
-    if not request.guid:
-        same = state.with_content(subjects.context_of(subject), content)
-        return same[0].guid if same else content.guid()
+def _requested_guid(request: SchemaRequest) -> UUID | None:
     try:
-        guid = UUID(request.guid)
+        return UUID(request.guid) if request.guid else None
     except ValueError:
         raise RegistryError(Code.INVALID_BODY, f"{show(request.guid)} is not a GUID") from None
+
+
+def _imported_guid(state: State, subject: str, request: SchemaRequest, content: Content) -> UUID:
+    guid = _requested_guid(request)
+    if guid is None:
+        same = state.with_content(subjects.context_of(subject), content)
+        return same[0].guid if same else content.guid()
     if any(each.content.digest != content.digest for each in state.with_guid(guid)):
         raise RegistryError(Code.ID_TAKEN, f"GUID {guid} belongs to another schema")
     return guid
@@ -238,6 +228,10 @@ def _check_import(state: State, new: Version) -> None:
     if old is not None and old.id != new.id:
         raise _not_permitted(
             f"Version {new.number} of subject {show(new.subject)} already has the id {old.id}"
+        )
+    if old is not None and old.guid != new.guid:
+        raise _not_permitted(
+            f"Version {new.number} of subject {show(new.subject)} already has the GUID {old.guid}"
         )
 
 
@@ -415,8 +409,14 @@ def set_mode(
     return Plan(written, None)
 
 
-def delete_mode(state: State, scope: str) -> Plan[str]:
-    """Return the plan that deletes the mode of a subject or context.
+def subjects_with_modes(state: State, scope: str) -> list[str]:
+    """Return the subjects within a context that have a mode of their own."""
+    inner = (each for each in state.modes if each != scope and subjects.is_subject(each))
+    return sorted(each for each in inner if subjects.join(subjects.context_of(each)) == scope)
+
+
+def delete_mode(state: State, scope: str, inner: Sequence[str]) -> Plan[str]:
+    """Return the plan that deletes the mode of a subject or context, and of the ``inner`` subjects.
 
     The plan's result is the mode that applied before the deletion.
     """
@@ -424,7 +424,8 @@ def delete_mode(state: State, scope: str) -> Plan[str]:
         raise RegistryError(
             Code.SUBJECT_NOT_FOUND, f"Subject {show(scope)} not found. It has no mode"
         )
-    return Plan(state.tombstones(Key(records.MODE, scope)), state.mode(scope))
+    keys = [Key(records.MODE, each) for each in (scope, *inner)]
+    return Plan([each for key in keys for each in state.tombstones(key)], state.mode(scope))
 
 
 def require_writable(state: State, scope: str) -> None:

@@ -1,6 +1,7 @@
 """The handlers of the REST API. Each returns a value to encode as JSON, or raw bytes."""
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 from uuid import UUID
@@ -8,7 +9,7 @@ from uuid import UUID
 import msgspec
 
 from kavka import __version__
-from kavka.management.registry import decisions, limits, subjects
+from kavka.management.registry import contracts, decisions, limits, subjects
 from kavka.management.registry.calls import Call, Operation, positive_number, version_number
 from kavka.management.registry.decisions import Plan
 from kavka.management.registry.errors import Code, RegistryError
@@ -18,6 +19,7 @@ from kavka.management.registry.model import (
     READWRITE,
     Config,
     Json,
+    Reference,
     SchemaRequest,
     Version,
 )
@@ -77,13 +79,39 @@ async def list_schema_subjects(call: Call, id: str) -> Sequence[str]:
 
 async def list_schemas(call: Call) -> list[JsonObject]:
     state = await call.state()
+    if _selects_associated(call):
+        return []
     deleted, start = call.flag("deleted"), -1 if call.flag("latestOnly") else 0
+    aliases = await _aliases(call, state) if call.flag("aliases") else {}
+    names = {*await _listed_subjects(call, state.subjects(deleted=deleted)), *aliases}
     versions = [
-        each
-        for subject in await _listed_subjects(call, state.subjects(deleted=deleted))
-        for each in state.versions(subject, deleted=deleted)[start:]
+        each for name in sorted(names) for each in state.versions(name, deleted=deleted)[start:]
     ]
-    return [_describe(each) for each in call.page(versions, limits.MAX_LISTED_SCHEMAS)]
+    if rule_type := call.text("ruleType"):
+        versions = [each for each in versions if _has_rule(each, rule_type)]
+    return [
+        _describe(each) | ({"aliases": aliases[each.subject]} if each.subject in aliases else {})
+        for each in call.page(versions, limits.MAX_LISTED_SCHEMAS)
+    ]
+
+
+def _selects_associated(call: Call) -> bool:
+    """Return whether a listing is only for subjects with an association, which none has."""
+    is_filtered = any(map(call.text, ("resourceType", "associationType", "lifecycle")))
+    return is_filtered and "NONE" not in map(str.upper, call.query.get("lifecycle", ()))
+
+
+def _has_rule(version: Version, rule_type: str) -> bool:
+    return version.content.rule_set is not None and version.content.rule_set.has_type(rule_type)
+
+
+async def _aliases(call: Call, state: State) -> dict[str, list[str]]:
+    """Return the aliases that a listing selects, by their subject. The caller may read both."""
+    names = sorted(name for name, config in state.configs.items() if config.alias)
+    aliases: dict[str, list[str]] = {}
+    for name in await call.visible(await _listed_subjects(call, names), state.resolve_alias):
+        aliases.setdefault(state.resolve_alias(name), []).append(name)
+    return aliases
 
 
 async def _uses_of(call: Call, id: str) -> list[Version]:
@@ -94,15 +122,15 @@ async def _uses_of(call: Call, id: str) -> list[Version]:
 async def _with_id(call: Call, id: str) -> list[Version]:
     number = positive_number(id) or 0
     hint = call.qualify(call.text("subject") or "")
-    context, name = subjects.split(hint)
-    found = await call.registry.read_by_id(lambda state: state.with_id(context, number))
-    if not found and name and context == subjects.DEFAULT_CONTEXT:
-        state = call.registry.store.state
-        for other in state.all_contexts():
-            versions = state.with_id(other, number)
-            if any(each.subject == subjects.join(other, name) for each in versions):
-                found = versions
-                break
+
+    def search(state: State) -> list[Version]:
+        return state.search_id(number, state.resolve_alias(hint))
+
+    found = await call.registry.read_by_id(search)
+    # Another broker may just have given this id to the subject, in a context that comes earlier.
+    state = call.registry.store.state
+    if len(state.namesakes(state.resolve_alias(hint))) > 1:
+        found = search(await call.state())
     return await _readable(call, found, id)
 
 
@@ -158,18 +186,22 @@ async def list_versions(call: Call, subject: str) -> Sequence[int]:
     only_deleted = call.flag("deletedOnly")
     deleted = only_deleted or call.flag("deleted")
     subject = await _authorized(call, "DESCRIBE", subject)
-    versions = (await call.state()).require_versions(subject, deleted=deleted)
+    state = await call.state()
+    versions = state.require_versions(subject, deleted=deleted)
+    if call.flag("deletedAsNegative"):
+        versions = state.versions(subject, deleted=True)
+        return call.page([-each.number if each.deleted else each.number for each in versions])
     return call.page([each.number for each in versions if each.deleted or not only_deleted])
 
 
 async def get_version(call: Call, subject: str, version: str) -> JsonObject:
+    number, deleted = version_number(version), call.flag("deleted")
     state = await call.state()
-    # "latest" finds nothing here: a reference says nothing about a subject's other versions.
-    found = state.find(state.resolve_alias(call.qualify(subject)), version_number(version))
-    is_shown = found is not None and (call.flag("deleted") or not found.deleted)
-    if found is not None and is_shown and await _may_read(call, state, found):
-        return await _formatted(call, found)
-    return await _formatted(call, await _version(call, subject, version))
+    if number != LATEST:  # a reference says nothing about a subject's other versions
+        found = state.search(state.resolve_alias(call.qualify(subject)), number, deleted=deleted)
+        if found is not None and await _may_read(call, state, found):
+            return await _formatted(call, found)
+    return await _formatted(call, await _version(call, subject, number, deleted=deleted))
 
 
 async def _may_read(call: Call, state: State, version: Version) -> bool:
@@ -184,9 +216,10 @@ async def get_version_text(call: Call, subject: str, version: str) -> bytes:
 
 
 async def list_referrers(call: Call, subject: str, version: str) -> Sequence[int]:
-    target = await _version(call, subject, version)
+    number, deleted = version_number(version), call.flag("deleted")
+    target = await _version(call, subject, number, deleted=deleted or number != LATEST)
     found = (await call.state()).referrers(target)
-    return call.page(sorted({each.id for each in found if not each.deleted}))
+    return call.page(sorted({each.id for each in found if deleted or not each.deleted}))
 
 
 async def get_version_by_metadata(call: Call, subject: str) -> JsonObject:
@@ -194,7 +227,7 @@ async def get_version_by_metadata(call: Call, subject: str) -> JsonObject:
     subject = await _authorized(call, "DESCRIBE", subject)
     versions = (await call.state()).require_versions(subject, deleted=call.flag("deleted"))
     for each in reversed(versions):
-        if all(decisions.property_of(each.content, key) == value for key, value in wanted):
+        if all(contracts.property_of(each.content, key) == value for key, value in wanted):
             return await _formatted(call, each)
     raise RegistryError(Code.SCHEMA_NOT_FOUND, "No version has this metadata")
 
@@ -205,15 +238,18 @@ async def register_schema(call: Call, subject: str) -> JsonObject:
     request = await _schema_request(call, subject)
     if request.wanted_id is not None:
         await call.require_cluster(subject)  # ids are shared by all subjects
+    if force := call.flag("force"):
+        await call.require("ALTER_CONFIGS", subject)  # as for setting the level to NONE
+    format = _format_for(call, request)  # a request with a wrong one must not add a version
     with call.auditing_failure(subject):
         version, is_new = await call.registry.register(
-            await call.state(), subject, request, normalize=call.flag("normalize")
+            await call.state(), subject, request, normalize=call.flag("normalize"), force=force
         )
     if is_new:
         call.audit_success(subject, version.number)
-    response = await _formatted(call, version, request)
+    response = await _formatted(call, version, format)
     del response["subject"]
-    return response
+    return {**response, "isNew": is_new}
 
 
 async def look_up_schema(call: Call, subject: str) -> JsonObject:
@@ -223,7 +259,7 @@ async def look_up_schema(call: Call, subject: str) -> JsonObject:
     version = await call.registry.look_up(
         await call.state(), subject, request, normalize=normalize, deleted=deleted
     )
-    return await _formatted(call, version, request)
+    return await _formatted(call, version, _format_for(call, request))
 
 
 async def check_compatibility(call: Call, subject: str, version: str | None = None) -> JsonObject:
@@ -281,10 +317,12 @@ async def _authorized(call: Call, operation: Operation, subject: str) -> str:
     return subject
 
 
-async def _version(call: Call, subject: str, version: str) -> Version:
-    number = version_number(version)
+async def _version(call: Call, subject: str, number: int, *, deleted: bool) -> Version:
+    """Return a version of a subject or of its namesakes, which all follow the same topic's ACLs."""
     subject = await _authorized(call, "DESCRIBE", subject)
-    return (await call.state()).require_version(subject, number, deleted=call.flag("deleted"))
+    state = await call.state()
+    found = state.search(subject, number, deleted=deleted)
+    return found or state.require_version(subject, number, deleted=deleted)
 
 
 async def _schema_request(call: Call, subject: str) -> SchemaRequest:
@@ -313,16 +351,27 @@ def _describe(version: Version) -> JsonObject:
     return fields if version.timestamp is None else {**fields, "ts": version.timestamp}
 
 
-async def _formatted(
-    call: Call, version: Version, request: SchemaRequest | None = None
-) -> JsonObject:
-    registry, format = call.registry, call.text("format")
+def _format_for(call: Call, request: SchemaRequest) -> str | None:
     # confluent-kafka caches the schema in the response, and can read Protobuf only as a base64
     # descriptor. A client that sent a descriptor therefore gets one back.
-    if format is None and request is not None and request.is_descriptor:
-        format = "serialized"
-    text = await registry.parser.formatted(registry.store.state, version, format)
-    return {**_describe(version), "schema": text}
+    return call.format() or ("serialized" if request.is_descriptor else None)
+
+
+async def _formatted(call: Call, version: Version, format: str | None = None) -> JsonObject:
+    """Describe a version as the query's parameters demand. ``format`` replaces theirs."""
+    registry = call.registry
+    text = await registry.parser.formatted(registry.store.state, version, format or call.format())
+    response = {**_describe(version), "schema": text}
+    if call.text("referenceFormat") == "qualified" and version.content.references:
+        context = subjects.context_of(version.subject)
+        response["references"] = [_qualified(each, context) for each in version.content.references]
+    return response
+
+
+def _qualified(reference: Reference, context: str) -> Reference:
+    if reference.subject.startswith(":."):  # without its prefix, ":.:" would mean ``context``
+        return reference
+    return msgspec.structs.replace(reference, subject=subjects.join(context, reference.subject))
 
 
 # -- configs, modes and contexts ----------------------------------------------------------------
@@ -394,11 +443,21 @@ async def alter_schema_mode(call: Call, scope: str = "") -> JsonObject:
 
 
 async def delete_schema_mode(call: Call, scope: str = "") -> JsonObject:
-    return {"mode": await _configure(call, scope, None, decisions.delete_mode)}
+    inner: list[str] = []
+    if call.flag("recursive"):
+        name = call.qualify(scope)
+        await call.require("ALTER_CONFIGS", name)  # first, because the next error names a subject
+        inner = decisions.subjects_with_modes(await call.state(), name)
+        await call.require("ALTER_CONFIGS", *inner)
+    detail = "recursive" if inner else None
+    return {
+        "mode": await _configure(call, scope, detail, partial(decisions.delete_mode, inner=inner))
+    }
 
 
 async def list_contexts(call: Call) -> Sequence[str]:
-    return call.page((await call.state()).all_contexts())
+    contexts, prefix = (await call.state()).all_contexts(), call.text("contextPrefix") or ""
+    return call.page([each for each in contexts if each.startswith(prefix)])
 
 
 async def delete_schema_context(call: Call, context: str) -> None:

@@ -71,6 +71,11 @@ class RuleSet(Json, frozen=True):
             other.enable_at or self.enable_at,
         )
 
+    def has_type(self, type: str) -> bool:
+        """Return whether one of the rules is of this type, such as ``ENCRYPT``."""
+        lists = self.migration_rules, self.domain_rules, self.encoding_rules
+        return any(rule.get("type") == type for rules in lists for rule in rules or ())
+
 
 def _merge_rules(first: list[Rule] | None, second: list[Rule] | None) -> list[Rule] | None:
     replaced = {str(rule.get("name")) for rule in second or ()}
@@ -92,6 +97,12 @@ class Config(Json, frozen=True):
     override_metadata: Metadata | None = None
     default_rule_set: RuleSet | None = None
     override_rule_set: RuleSet | None = None
+
+    @property
+    def has_contract(self) -> bool:
+        """Whether the config gives metadata or rules to new versions."""
+        metadata = self.default_metadata or self.override_metadata
+        return bool(metadata or self.default_rule_set or self.override_rule_set)
 
     def updated(self, other: "Config") -> "Config":
         """Return a copy of this config, overridden by the fields of ``other`` that are not None."""
@@ -173,9 +184,8 @@ class SchemaRequest(Json, frozen=True):
     references: tuple[Reference, ...] | None = None
     metadata: Metadata | None = None
     rule_set: RuleSet | None = None
-    # Some clients send 0 or -1 for a number that is not set.
-    id: Number | None = None
-    version: Number | None = None
+    id: Number | None = None  # some clients send 0 or -1 for none
+    version: Number | None = None  # 0 is none; LATEST demands that the schema becomes the latest
     guid: str | None = None
 
     @property

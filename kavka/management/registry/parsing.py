@@ -29,6 +29,14 @@ from kavka.schemas import (
 from kavka.schemas.errors import show
 from kavka.schemas.limits import MAX_REFERENCE_DEPTH, MAX_REFERENCES
 
+FORMATS: Final = {
+    "default": None,
+    "resolved": "AVRO",
+    "serialized": "PROTOBUF",
+    "ignore_extensions": "PROTOBUF",
+}
+"""The values of the query parameter ``format``, each with the schema type whose text it changes."""
+
 _THREADS: Final = 2  # for small schemas
 _SMALL_CHARACTERS: Final = 32 << 10
 _SCHEMA_CACHE_CHARACTERS: Final = 8 << 20  # of schema text; a parsed schema is several times larger
@@ -114,24 +122,29 @@ class Parser:
 
     async def formatted(self, state: State, version: Version, format: str | None) -> str:
         """Return a version's schema in the format that the query parameter ``format`` selects."""
-        if version.content.type != "PROTOBUF" or format != "serialized":
+        if format is None or FORMATS[format] != version.content.type:
             return version.content.text
         parsed = await self.parse(state, version.subject, version.content)
         return await self._run(partial(parsed.schema.formatted, format), parsed.size)
 
-    async def fingerprint(self, parsed: Parsed, *, normalize: bool, rounded: bool = False) -> bytes:
+    async def fingerprint(
+        self, parsed: Parsed, *, normalize: bool, rounded: bool = False, resolved: bool = False
+    ) -> bytes:
         """Return a hash that is equal for schemas that count as the same version of a subject.
 
-        With ``rounded``, the numbers of an Avro or JSON schema are first rounded to floats.
+        With ``rounded``, the numbers of an Avro or JSON schema are first rounded to floats. With
+        ``resolved``, the hash is that of the schema with its referenced types written out.
         """
 
         def compute() -> bytes:
             schema = parsed.schema
             if rounded and (text := json_text.rounded(schema.text)) != schema.text:
                 schema = parse_schema(schema.type, text, schema.references, strict=False)
+            if resolved:
+                return _hash(schema.resolved_text(normalize=normalize))
             return _hash(schema.normalized_text if normalize else schema.identity)
 
-        key = parsed.key, normalize, rounded
+        key = parsed.key, normalize, rounded, resolved
         fingerprint = self._fingerprints.get(key)
         if fingerprint is None:
             fingerprint = await self._run(compute, parsed.size)
@@ -139,7 +152,7 @@ class Parser:
         return fingerprint
 
     async def has_fingerprint(
-        self, state: State, version: Version, wanted: bytes, *, normalize: bool
+        self, state: State, version: Version, wanted: bytes, *, normalize: bool, resolved: bool
     ) -> bool:
         """Return whether ``version`` holds the schema whose :meth:`fingerprint` is ``wanted``.
 
@@ -148,10 +161,10 @@ class Parser:
         """
         try:
             node = _resolve(state, version.subject, version.content, {}, 0)
-            fingerprint = self._fingerprints.get((node.key, normalize, False))
+            fingerprint = self._fingerprints.get((node.key, normalize, False, resolved))
             if fingerprint is None:
                 parsed = await self._parse(node, False, {})
-                fingerprint = await self.fingerprint(parsed, normalize=normalize)
+                fingerprint = await self.fingerprint(parsed, normalize=normalize, resolved=resolved)
         except RegistryError:
             return False
         return fingerprint == wanted

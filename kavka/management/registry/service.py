@@ -10,6 +10,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple
 
 from kavka.management.registry import decisions
@@ -38,7 +39,7 @@ class View(NamedTuple):
 
 
 class Registration(NamedTuple):
-    """The result of registering a schema."""
+    """The result of registering a schema. ``is_new`` says whether the request added the version."""
 
     version: Version
     is_new: bool
@@ -171,12 +172,21 @@ class Registry:
     # -- schemas --------------------------------------------------------------------------------
 
     async def register(
-        self, state: State, subject: str, request: SchemaRequest, *, normalize: bool
+        self,
+        state: State,
+        subject: str,
+        request: SchemaRequest,
+        *,
+        normalize: bool,
+        force: bool = False,
     ) -> Registration:
-        """Add a schema to a subject, unless the subject already has it."""
+        """Add a schema to a subject, unless the subject already has it.
+
+        With ``force``, the schema need not be compatible with earlier versions.
+        """
 
         async def decide(current: State) -> Plan[Registration]:
-            return await self._plan_registration(current, subject, request, normalize)
+            return await self._plan_registration(current, subject, request, normalize, force)
 
         # Plan once without the write lock. Most requests send an already registered schema, so they
         # need neither the lock nor an available topic. For a new schema, this fills the parser's
@@ -187,14 +197,23 @@ class Registry:
     async def look_up(
         self, state: State, subject: str, request: SchemaRequest, *, normalize: bool, deleted: bool
     ) -> Version:
-        """Return the version of a subject that has the request's schema."""
+        """Return the version that has the request's schema, in a subject or its namesakes."""
+        failure = RegistryError(Code.SCHEMA_NOT_FOUND, "Schema not found")
+        for name in state.namesakes(subject):
+            if not (versions := state.versions(name, deleted=deleted)):
+                continue
+            try:
+                _, known = await self._find(
+                    state, name, request, versions, normalize, same_indexes=request.is_descriptor
+                )
+            except RegistryError as error:  # its references may exist only in another context
+                if name == subject:
+                    failure = error
+                continue
+            if known is not None:
+                return known
         state.require_versions(subject, deleted=deleted)
-        _, known = await self._find(
-            state, subject, request, normalize, deleted=deleted, same_indexes=request.is_descriptor
-        )
-        if known is None:
-            raise RegistryError(Code.SCHEMA_NOT_FOUND, "Schema not found")
-        return known
+        raise failure
 
     async def check(
         self, state: State, subject: str, request: SchemaRequest, against: list[Version] | None
@@ -210,16 +229,18 @@ class Registry:
         return await self._compare(state, subject, content, against)
 
     async def _plan_registration(
-        self, state: State, subject: str, request: SchemaRequest, normalize: bool
+        self, state: State, subject: str, request: SchemaRequest, normalize: bool, force: bool
     ) -> Plan[Registration]:
+        versions = decisions.reusable(state, subject, request)
         content, known = await self._find(
-            state, subject, request, normalize, deleted=False, same_indexes=True
+            state, subject, request, versions, normalize, same_indexes=True
         )
         if known is not None:
             return Plan([], Registration(known, is_new=False))
         decisions.check_mode(state, subject, request)
         is_checked = state.mode(subject) != IMPORT
-        if is_checked and (reasons := await self.check(state, subject, request, None)):
+        against: list[Version] | None = [] if force else None
+        if is_checked and (reasons := await self.check(state, subject, request, against)):
             level = state.config(subject).compatibility_level
             raise RegistryError(
                 Code.INCOMPATIBLE,
@@ -235,20 +256,22 @@ class Registry:
         state: State,
         subject: str,
         request: SchemaRequest,
+        versions: list[Version],
         normalize: bool,
         *,
-        deleted: bool,
         same_indexes: bool,
     ) -> tuple[Content, Version | None]:
-        """Return the schema content to store for a request, and the matching existing version.
+        """Return the schema content to store for a request, and the match among ``versions``.
 
-        The version is None if the subject does not have this schema yet. With ``same_indexes``, a
+        The version is None if none of them has this schema. With ``same_indexes``, a
         regrouped Protobuf schema matches only if its records name their messages the same way.
         """
         sent = decisions.content_of(state, subject, request)
         is_import = state.mode(subject) == IMPORT
         normalize = (normalize or bool(state.config(subject).normalize)) and not is_import
-        candidates = decisions.candidates(state, subject, request, sent, deleted=deleted)
+        versions = decisions.candidates(versions, request, sent)
+        references = set(sent.references)
+        candidates = [each for each in versions if set(each.content.references) == references]
         for each in candidates:
             if each.content.text == sent.text:  # matches even if the schema no longer parses
                 return each.content, each
@@ -269,26 +292,38 @@ class Registry:
         for each in candidates:
             if each.content.text == text:
                 return content, each
-        return content, await self._equivalent(
-            state, parsed, sent.type, candidates, normalize=normalize, same_indexes=same_indexes
+        equivalent = partial(
+            self._equivalent, state, parsed, normalize=normalize, same_indexes=same_indexes
         )
+        known = await equivalent(candidates, resolved=False)
+        # A generated Avro class has the referenced types written out. This is tried last, so that
+        # each form keeps its own id in a subject that holds both.
+        if known is None and sent.type == "AVRO" and not references:
+            referring = [each for each in versions if each.content.references]
+            known = await equivalent(referring, resolved=True)
+        return content, known
 
     async def _equivalent(
         self,
         state: State,
         parsed: Parsed,
-        schema_type: str,
         candidates: list[Version],
         *,
         normalize: bool,
         same_indexes: bool,
+        resolved: bool,
     ) -> Version | None:
-        """Return the first of ``candidates`` that has the same schema in another text."""
+        """Return the first of ``candidates`` that has the same schema in another text.
+
+        With ``resolved``, the candidates are compared with their referenced types written out.
+        """
         parser = self.parser
 
         async def matches(version: Version, *, rounded: bool) -> bool:
             wanted = await parser.fingerprint(parsed, normalize=normalize, rounded=rounded)
-            if not await parser.has_fingerprint(state, version, wanted, normalize=normalize):
+            if not await parser.has_fingerprint(
+                state, version, wanted, normalize=normalize, resolved=resolved
+            ):
                 return False
             if same_indexes and not normalize:
                 return await parser.has_message_indexes(state, version, parsed)
@@ -299,7 +334,7 @@ class Registry:
                 return each
         # Earlier releases stored long numbers rounded. Their clients must still find those ids.
         for each in candidates:
-            may_be_rounded = schema_type != "PROTOBUF" and not each.exact_numbers
+            may_be_rounded = each.content.type != "PROTOBUF" and not each.exact_numbers
             if may_be_rounded and await matches(each, rounded=True):
                 return each
         return None

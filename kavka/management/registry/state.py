@@ -18,7 +18,7 @@ from kavka.schemas.errors import show
 
 _VersionKey = tuple[str, int]
 
-_DEFAULT_CONFIG: Final = Config(compatibility_level="BACKWARD")
+DEFAULT_LEVEL: Final = "BACKWARD"
 
 
 class _Index[K]:
@@ -42,12 +42,16 @@ class _Index[K]:
 class State:
     """Subjects, configs and modes. Only :meth:`apply` changes them."""
 
-    def __init__(self, used_elsewhere: Callable[[str], int] = lambda _: 0) -> None:
+    def __init__(
+        self, used_elsewhere: Callable[[str], int] = lambda _: 0, default_level: str = DEFAULT_LEVEL
+    ) -> None:
         """Create an empty state.
 
         ``used_elsewhere`` returns a context's highest id in records that the topic may have lost.
+        ``default_level`` is the compatibility level where no stored config has one.
         """
         self._used_elsewhere = used_elsewhere
+        self._default_config = Config(compatibility_level=default_level)
         self.configs: dict[str, Config] = {}  # by scope
         self.modes: dict[str, str] = {}  # by scope
         self.contexts: set[str] = set()  # the contexts that have a CONTEXT record
@@ -58,6 +62,7 @@ class State:
         self._by_guid: _Index[UUID] = _Index()
         self._by_digest: _Index[tuple[str, bytes]] = _Index()  # by context and digest
         self._referrers: _Index[_VersionKey] = _Index()
+        self._by_name: _Index[str] = _Index()  # of the other contexts, by unqualified subject
         self._sizes: dict[Key, int] = {}
         self._other_spellings: dict[Key, set[bytes]] = {}
 
@@ -108,8 +113,10 @@ class State:
             raise
 
     def _add(self, version: Version) -> None:
-        context = subjects.context_of(version.subject)
+        context, name = subjects.split(version.subject)
         self._subjects.setdefault(version.subject, {})[version.number] = version
+        if context != subjects.DEFAULT_CONTEXT:
+            self._by_name.add(name, version)
         self._by_id.add((context, version.id), version)
         self._by_guid.add(version.guid, version)
         self._by_digest.add((context, version.content.digest), version)
@@ -121,7 +128,9 @@ class State:
         version = self.find(subject, number)
         if version is None:
             return
-        context = subjects.context_of(subject)
+        context, name = subjects.split(subject)
+        if context != subjects.DEFAULT_CONTEXT:
+            self._by_name.remove(name, version)
         del self._subjects[subject][number]
         if not self._subjects[subject]:
             del self._subjects[subject]
@@ -199,6 +208,28 @@ class State:
             for version in self.versions(name, deleted=True)
         ]
 
+    def namesakes(self, subject: str) -> list[str]:
+        """Return the subjects that a read of ``subject`` searches, in order.
+
+        A subject of the default context is followed by those of its name in the other contexts.
+        """
+        context, name = subjects.split(subject)
+        if context != subjects.DEFAULT_CONTEXT:
+            return [subject]
+        others = {other for other, _ in self._by_name.get(name)}
+        return [subject, *sorted(others, key=subjects.context_of)]
+
+    def search(self, subject: str, number: int, *, deleted: bool) -> Version | None:
+        """Return a version of the first namesake that has it. ``number`` may be ``LATEST``."""
+        for each in self.namesakes(subject):
+            if number == LATEST:
+                version = next(reversed(self.versions(each, deleted=deleted)), None)
+            else:
+                version = self.find(each, number)
+            if version is not None and (deleted or not version.deleted):
+                return version
+        return None
+
     def find(self, subject: str, number: int) -> Version | None:
         """Return a version, even if it is soft-deleted."""
         return self._subjects.get(subject, {}).get(number)
@@ -223,6 +254,17 @@ class State:
 
     def with_id(self, context: str, schema_id: int) -> list[Version]:
         return self._resolve(self._by_id.get((context, schema_id)))
+
+    def search_id(self, schema_id: int, subject: str) -> list[Version]:
+        """Return the versions with an id, in the context of the first namesake that has the id.
+
+        If none has it, the context of ``subject`` applies.
+        """
+        for name in self.namesakes(subject):
+            versions = self.with_id(subjects.context_of(name), schema_id)
+            if any(each.subject == name for each in versions):
+                return versions
+        return self.with_id(subjects.context_of(subject), schema_id)
 
     def with_guid(self, guid: UUID) -> list[Version]:
         return self._resolve(self._by_guid.get(guid))
@@ -258,7 +300,7 @@ class State:
 
     def config(self, scope: str) -> Config:
         """Return the config of a subject or context, including inherited settings."""
-        config = _DEFAULT_CONFIG
+        config = self._default_config
         for each in reversed(subjects.scopes_of(scope)):
             if each in self.configs:
                 config = config.updated(self.configs[each])
