@@ -183,6 +183,41 @@ def test_a_reader_gets_the_versions_that_its_schema_references(broker):
     assert alice.code("POST", versions(":.shop:orders-key"), order) == 40301
 
 
+def test_reads_across_contexts_and_new_parameters_follow_the_acls(broker):
+    admin, alice, bob = (client(broker, each) for each in (secured.ADMIN, "alice", "bob"))
+    hidden = admin.register(":.far:salaries-value", avro("pay"))
+    admin.register(":.far:address", avro("city", name="Address"))
+    for subject in ("salaries-value", "address", "nowhere"):
+        for rest in ("/1", "/latest", "/1/schema", "/1/referencedby", "/1?format=resolved"):
+            assert bob.code("GET", versions(subject) + rest) == 40301
+        assert bob.code("POST", f"/subjects/{subject}", {"schema": avro("pay")}) == 40301
+    assert bob.code("GET", f"/schemas/ids/{hidden}?subject=salaries-value") == 40301
+
+    references = [{"name": "Address", "subject": "address", "version": 1}]
+    invoice = avro({"name": "to", "type": "Address"})
+    admin.register(":.far:invoices-key", invoice, references=references)
+    assert "city" in bob.get("/subjects/invoices-key/versions/latest?format=resolved")["schema"]
+    assert "city" in bob.get("/subjects/address/versions/1")["schema"]
+    assert bob.code("GET", "/subjects/address/versions/latest") == 40301
+
+    admin.call("PUT", "/config/:.far:orders-key", {"alias": "salaries-value"})
+    admin.call("PUT", "/config/:.far:secret", {"alias": "invoices-key"})
+    [listed] = bob.get("/schemas?aliases=true&subjectPrefix=:.far:")
+    assert listed["subject"] == ":.far:invoices-key" and "aliases" not in listed
+    forced = versions(":.far:invoices-key") + "?force=true"
+    assert "ALTER_CONFIGS" in alice.error("POST", forced, {"schema": '"int"'})[1]
+    assert alice.code("DELETE", "/mode/:.far:?recursive=true") == 40301
+
+
+def test_a_broker_without_the_extra_says_what_works(monkeypatch):
+    monkeypatch.setitem(sys.modules, "jsonschema", None)
+    monkeypatch.setattr("kavka.cli.commands.serve._serve_ephemeral", lambda *_: 0)
+    monkeypatch.setattr("gc.disable", lambda: None)
+    printed = CliRunner().invoke(serve, ["--ephemeral", "--schema-registry"]).stderr
+    assert printed.startswith("kavka: Note: the schema registry will accept AVRO and PROTOBUF")
+    assert "To add JSON, run pip install" in printed
+
+
 def test_the_guides_recipes_for_writers_with_imports(broker, tmp_path):
     sources = {
         "common/money.proto": 'syntax = "proto3"; message Money { int64 cents = 1; }',

@@ -73,7 +73,10 @@ class SecurityMiddleware:
         error_response: "Callable[[Problem], ASGIApp]" = problem_response,
         *,
         allows_services: bool = False,
+        allows_origin: Callable[[str, str], bool] = lambda origin, method: False,
     ) -> None:
+        """Wrap an application. ``allows_origin`` admits another site's modifying requests."""
+        self._allows_origin = allows_origin
         self._allows_services = allows_services
         self._error_response = error_response
         self._application = application
@@ -119,6 +122,8 @@ class SecurityMiddleware:
         if method in SAFE_METHODS:
             return
         origin = headers.get(b"origin")
+        if origin is not None and self._allows_origin(origin.decode("latin-1"), method):
+            return
         site = headers.get(b"sec-fetch-site", b"none").decode("latin-1")
         # A proxy may replace the Host header, so Sec-Fetch-Site and X-Forwarded-Host also count as
         # proof of the same origin. A page of another site cannot set either header.

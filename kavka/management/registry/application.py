@@ -18,6 +18,7 @@ from kavka.management.problems import Problem, problem_of
 from kavka.management.registry import limits
 from kavka.management.registry.api import error_reply, respond
 from kavka.management.registry.calls import Caller
+from kavka.management.registry.cors import Cors
 from kavka.management.registry.errors import Code
 from kavka.management.registry.service import Registry
 
@@ -28,7 +29,10 @@ _MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 
 
 def application(
-    registry: Registry, authenticate: Callable[[Request], Awaitable[Caller]], hosts: Collection[str]
+    registry: Registry,
+    authenticate: Callable[[Request], Awaitable[Caller]],
+    hosts: Collection[str],
+    cors: Cors,
 ) -> "ASGIApp":
     """Build the registry's ASGI application.
 
@@ -65,9 +69,14 @@ def application(
             await audit_synced()
         await Response(content, status, media_type=_MEDIA_TYPE)(scope, receive, send)
 
-    return SecurityMiddleware(
-        serve, hosts, _problem_response, allows_services=SERVICE_NAMES in hosts
+    guarded = SecurityMiddleware(
+        serve,
+        hosts,
+        _problem_response,
+        allows_services=SERVICE_NAMES in hosts,
+        allows_origin=cors.allows,
     )
+    return cors.around(guarded)
 
 
 async def _read_body(request: Request) -> bytes:

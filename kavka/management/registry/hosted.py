@@ -12,6 +12,7 @@ from kavka.management.registry.access import (
 )
 from kavka.management.registry.api import respond
 from kavka.management.registry.application import application
+from kavka.management.registry.cors import Cors
 from kavka.management.registry.highest_ids import HighestIds
 from kavka.management.registry.service import Registry
 from kavka.management.registry.topic import TopicStore
@@ -37,6 +38,7 @@ def attach(app: "AppState") -> "ASGIApp":
         HighestIds(app.brokers),
         app.cluster_id,
         app.config.get_int("offsets.topic.replication.factor"),
+        app.config.get_str("schema.registry.compatibility.level"),
     )
     registry = Registry(store, app.cluster_id)
 
@@ -50,4 +52,5 @@ def attach(app: "AppState") -> "ASGIApp":
             "Schema registry passwords are sent unencrypted. Add a TLS listener to the broker"
         )
     hosts = allowed_hosts(app.config) | {listener_host(app.config).lower()} - {""}
-    return application(registry, Authenticator(app).authenticate, hosts)
+    cors = Cors.of(app.config.get_str)
+    return application(registry, Authenticator(app).authenticate, hosts, cors)

@@ -5,7 +5,7 @@ from typing import Protocol
 
 from kavka.management.registry.errors import RegistryError
 from kavka.management.registry.records import Record
-from kavka.management.registry.state import State
+from kavka.management.registry.state import DEFAULT_LEVEL, State
 
 
 class Store(Protocol):
@@ -72,12 +72,13 @@ class MemoryStore:
     is_loaded = True
     is_foreign = False
 
-    def __init__(self) -> None:
-        self.state = State()
+    def __init__(self, default_level: str | None = None) -> None:
+        self._default_level = default_level or DEFAULT_LEVEL
+        self.state = State(default_level=self._default_level)
         self.position = 0
 
     def clear(self) -> None:
-        self.state = State()
+        self.state = State(default_level=self._default_level)
         self.position += 1
 
     async def sync(self) -> None:

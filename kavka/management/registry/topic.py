@@ -29,7 +29,7 @@ from kavka.client.errors import error_for_code, unwrap
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.highest_ids import HighestIds
 from kavka.management.registry.records import Record
-from kavka.management.registry.state import State
+from kavka.management.registry.state import DEFAULT_LEVEL, State
 from kavka.management.registry.store import OutcomeUnknown, TemporaryFailure
 from kavka.management.store import Store
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -76,6 +76,7 @@ class TopicStore:
         ids: HighestIds,
         cluster_id: str,
         replication_factor: int,
+        default_level: str = DEFAULT_LEVEL,
     ) -> None:
         """Create the store. It has two clients so that reads do not wait behind a write."""
         self._reader = reader
@@ -84,11 +85,12 @@ class TopicStore:
         self._restores = Store(reader, RESTORES, _Mark)
         self._own_header = WRITER_HEADER, cluster_id.encode()
         self._replication_factor = replication_factor
+        self._default_level = default_level
         self._leader = -1
         self._start_over("")
 
     def _start_over(self, topic_id: str) -> None:
-        self.state = State(self._ids.of)
+        self.state = State(self._ids.of, self._default_level)
         self.is_loaded = False
         self.is_foreign = False
         self._has_own_records = False
