@@ -48,6 +48,7 @@ class FixtureRegistry:
         self._host = "" if also_at and not self._port else host
         names = ("localhost", self._host, also_at, *settings.get("management.hosts", "").split(","))
         self._names = {each.strip().lower() for each in names} - {""}
+        self._settings = settings
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._running: _Running | None = None
@@ -139,6 +140,7 @@ class FixtureRegistry:
 
         from kavka.management.registry.application import application
         from kavka.management.registry.calls import Caller
+        from kavka.management.registry.cors import Cors
         from kavka.management.registry.limits import MAX_CONNECTIONS
         from kavka.management.registry.service import Registry
         from kavka.management.registry.store import MemoryStore
@@ -149,10 +151,12 @@ class FixtureRegistry:
 
         # The import may have called a test's mock of logging.getLogger.
         uvicorn.config.logger = logging.getLogger("uvicorn.error")
-        store = self._before_outage.store if self._before_outage else MemoryStore()
+        level = self._settings.get("schema.registry.compatibility.level")
+        store = self._before_outage.store if self._before_outage else MemoryStore(level)
         stopping = asyncio.Event()
         registry = Registry(store, self._cluster_id)
-        server = Server(application(registry, admit, self._names), None, None, MAX_CONNECTIONS)
+        served = application(registry, admit, self._names, Cors.of(self._settings.get))
+        server = Server(served, None, None, MAX_CONNECTIONS)
         server.start([listener])
         host = _LOOPBACK if self._host in ("", "0.0.0.0") else self._host
         address = format_address("::1" if host in ALL_INTERFACES else host, self._port)
