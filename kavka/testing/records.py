@@ -141,7 +141,8 @@ def _encode(seed: NewRecord) -> EncodedRecord:
     headers = tuple((name, _to_bytes(value)) for name, value in pairs)
     if not all(isinstance(name, str) for name, _ in headers):
         raise TypeError("header names must be strings")
-    if not all(isinstance(each, int | None) for each in (seed.timestamp, seed.partition)):
+    numbers = (seed.timestamp, seed.partition)
+    if any(isinstance(each, bool) or not isinstance(each, int | None) for each in numbers):
         raise TypeError("a record's timestamp and partition must be integers")
     return EncodedRecord(
         _to_bytes(seed.value), _to_bytes(seed.key), headers, seed.timestamp, seed.partition
@@ -183,22 +184,31 @@ def record_from_json(fields: Mapping[str, Any]) -> Record:
 def seed_from_json(item: Any) -> NewRecord:
     """Return the record that one item of ``POST /seed`` describes. Raises ValueError."""
     if item is None or isinstance(item, str) or _is_base64(item):
-        return NewRecord(_bytes_from_json(item))
+        return NewRecord(_data_from_json(item))
     if not isinstance(item, dict) or not item.keys() <= set(NewRecord._fields):
         raise ValueError(
             f"a record must be a string, null or an object with the fields "
             f"{', '.join(NewRecord._fields)}, not {item!r:.100}. "
             'To write other JSON data, put it in the "value" field'
         )
-    headers = item.get("headers") or ()
-    pairs = headers.items() if isinstance(headers, dict) else headers
     return NewRecord(
-        _bytes_from_json(item.get("value")),
-        _bytes_from_json(item.get("key")),
-        [(name, _bytes_from_json(value)) for name, value in pairs],
+        _data_from_json(item.get("value")),
+        _data_from_json(item.get("key")),
+        _headers_from_json(item.get("headers")),
         item.get("timestamp"),
         item.get("partition"),
     )
+
+
+def _headers_from_json(headers: Any) -> list[tuple[str, Data]]:
+    match headers:
+        case None:
+            return []
+        case dict():
+            return [(name, _data_from_json(value)) for name, value in headers.items()]
+        case list() if all(isinstance(each, list) and len(each) == 2 for each in headers):
+            return [(name, _data_from_json(value)) for name, value in headers]
+    raise ValueError(f"headers must be an object or a list of [name, value], not {headers!r:.100}")
 
 
 def bytes_to_json(data: bytes | None) -> object:
@@ -212,8 +222,12 @@ def bytes_to_json(data: bytes | None) -> object:
 
 
 def _bytes_from_json(data: Any) -> bytes | None:
+    return _to_bytes(_data_from_json(data))
+
+
+def _data_from_json(data: Any) -> Any:
     if not _is_base64(data):
-        return _to_bytes(data)
+        return data
     try:
         return base64.b64decode(data["base64"], validate=True)
     except binascii.Error as error:

@@ -1,265 +1,384 @@
 """The routes of the HTTP control API, which ``docs/reference/control-api.md`` lists.
 
-The first part of a path selects a function, which serves all routes of that resource.
+A route is a method of the fixture, or a function that translates between that method and JSON.
 """
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
-from urllib.parse import SplitResult, parse_qsl, unquote
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, contextmanager
+from http import HTTPStatus
+from typing import Annotated, Any, Final, Literal
 
-from kavka.broker.controlled_time import total_seconds
-from kavka.testing.faults.fault_rules import ERROR, Plan
+from msgspec import Meta
+
+from kavka.testing.brokers.events import GroupStatus
+from kavka.testing.control import LocalControl
+from kavka.testing.faults.fault_rules import DELAY, ERROR, Plan
 from kavka.testing.fixtures import waiting
-from kavka.testing.fixtures.base import settings_as_text
-from kavka.testing.records import EncodedRecord, encode_seeds, record_to_json, seed_from_json
+from kavka.testing.fixtures.base import BrokerFixture
+from kavka.testing.fixtures.cluster import KavkaCluster
+from kavka.testing.records import NewRecord, record_to_json, seed_from_json
+from kavka.testing.server.dispatch import HttpError, Route, bind_fields, parameters_of
 
-if TYPE_CHECKING:
-    from kavka.testing.control import Control
+_WAIT_SECONDS: Final = 10.0
+_WAIT_SECONDS_MAX: Final = 86_400
 
-_WAIT_SECONDS_MAX: Final = 60.0
-
-
-class HttpError(Exception):
-    """A request that is refused with an HTTP status."""
-
-    def __init__(self, status: int, message: str) -> None:
-        super().__init__(message)
-        self.status = status
+type _Count = Annotated[int, Meta(ge=0)]
+type _Seconds = Annotated[float, Meta(ge=0, le=_WAIT_SECONDS_MAX)]
+type _Names = str | list[str]
+type _Json = dict[str, Any]
 
 
-class Request(NamedTuple):
-    """A request with its decoded JSON body."""
-
-    method: str
-    url: SplitResult
-    body: dict[str, Any]
-
-    @property
-    def path(self) -> list[str]:
-        return [unquote(part) for part in self.url.path.split("/")[1:]]
-
-    @property
-    def query(self) -> dict[str, str]:
-        return dict(parse_qsl(self.url.query))
-
-    def unknown_route(self) -> HttpError:
-        return HttpError(404, f"unknown route {self.method} {self.url.path}")
+def _timeout(seconds: float | None, name: str, awaited: int | None) -> float:
+    """Return the limit of the wait for ``awaited``, which is the parameter called ``name``."""
+    if seconds is not None and awaited is None:
+        raise ValueError(f"seconds limits the wait for {name}, which is missing")
+    return _WAIT_SECONDS if seconds is None else seconds
 
 
-def respond(control: "Control", reset: Callable[[], None], request: Request) -> object:
-    """Carry out a request, and return the body of its response."""
-    if request.method != "GET":
-        _refuse_unused_input(request)
-    match request.method, request.path:
-        case "POST", ["reset"]:
-            reset()
-            return {}
-        case _, ["topics" | "seed" | "records", *_]:
-            return _topic_routes(control, request)
-        case _, ["groups" | "offsets" | "producers", *_]:
-            return _coordinator_routes(control, request)
-        case _, ["chaos", *_]:
-            return _chaos_routes(control, request)
-        case _, ["faults", fault_id, *_] if fault_id.isdecimal():
-            return _routes_of_one_fault(control, request, int(fault_id))
-        case _, ["faults"]:
-            return _fault_routes(control, request)
-        case _, ["schema-registry", *_]:
-            return _registry_routes(control, request)
-        case _:
-            return _broker_routes(control, request)
+# -- connecting ---------------------------------------------------------------------------------
 
 
-def _refuse_unused_input(request: Request) -> None:
-    """Reject input that a changing route would ignore, such as ``dry_run``."""
-    if parameters := parse_qsl(request.url.query, keep_blank_values=True):
-        name, _ = parameters[0]
-        raise HttpError(400, f"unknown parameter {name!r}")
-    # These routes read a body, and check its fields themselves.
-    match request.method, request.path:
-        case "POST", ["topics", *_] | ["seed" | "clock" | "faults" | "chaos"]:
-            return
-        case "POST", ["groups", _, "config" | "expel" | "redeliver" | "offsets"]:
-            return
-    for name in request.body:
-        if (request.path, name) != (["disk"], "state"):
-            raise HttpError(400, f"unknown field {name!r}")
+def _connection(k: BrokerFixture) -> _Json:
+    return k.access.to_json()
 
 
-def _topic_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "POST", ["topics"]:
-            _create_topic(control, **request.body)
-        case "POST", ["topics", topic, "partitions"]:
-            control.add_partitions(topic, **request.body)
-        case "POST", ["topics", topic, "delete-records"]:
-            control.delete_records(topic, **request.body)
-        case "POST", ["topics", topic, "marker"]:
-            control.add_marker(topic, **request.body)
-        case "POST", ["seed"]:
-            control.seed({topic: _seeds(topic, items) for topic, items in request.body.items()})
-        case "GET", ["records", topic]:
-            found = waiting.for_records(
-                control, topic, 0, 0, request.query.get("missing_ok") == "true"
-            )
-            return [record_to_json(each) for each in found]
-        case _:
-            raise request.unknown_route()
-    return {}
+def _client_config(
+    k: BrokerFixture,
+    library: Literal["confluent-kafka", "java"] = "confluent-kafka",
+    user: str | None = None,
+) -> _Json:
+    return k.client_config(library, user)
 
 
-def _create_topic(
-    control: "Control",
-    name: str,
-    partitions: int = 1,
-    replication_factor: int = -1,
-    config: Mapping[str, object] | None = None,
-) -> None:
-    control.create_topic(name, partitions, replication_factor, settings_as_text(config))
+def _client_certificate(k: BrokerFixture, name: str) -> dict[str, str]:
+    return k.control.client_certificate(name)
 
 
-def _seeds(topic: str, items: object) -> list[EncodedRecord]:
+# -- topics, records and schemas ----------------------------------------------------------------
+
+
+def _seed(k: BrokerFixture, body: _Json, encode: bool = False) -> None:
+    k.seed({topic: _seeds(topic, items) for topic, items in body.items()}, encode=encode)
+
+
+def _seeds(topic: str, items: object) -> list[NewRecord]:
     if not isinstance(items, list):
         raise ValueError(f"the records for {topic!r} must be a list")
-    return encode_seeds(topic, map(seed_from_json, items))
+    return list(map(seed_from_json, items))
 
 
-def _coordinator_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "GET", ["groups", group]:
-            return _group(control, group, **request.query)
-        case "POST", ["groups", group, "config"]:
-            control.configure_group(group, settings_as_text(request.body))
-        case "POST", ["groups", group, "rebalance"]:
-            control.rebalance(group)
-        case "POST", ["groups", group, "expel"]:
-            control.expel(group, **request.body)
-        case "POST", ["groups", group, "redeliver"]:
-            control.redeliver(group, **request.body)
-        case "POST", ["groups", group, "offsets"]:
-            control.set_offsets(group, _offsets(request.body))
-        case "POST", ["groups", group, "another-member"]:
-            control.add_guest(group)
-        case "DELETE", ["groups", group, "another-member"]:
-            control.remove_guest(group)
-        case "POST", ["producers", transactional_id, "fence"]:
-            control.fence_producer(transactional_id)
-        case "GET", ["offsets", group]:
-            return [
-                each._asdict() for each in control.group_offsets(group, request.query.get("topic"))
-            ]
-        case _:
-            raise request.unknown_route()
-    return {}
+def _records(
+    k: BrokerFixture,
+    topic: str,
+    at_least: _Count | None = None,
+    seconds: _Seconds | None = None,
+    decode: bool = False,
+    missing_ok: bool = False,
+) -> list[_Json]:
+    timeout = _timeout(seconds, "at_least", at_least)
+    found = k.records(topic, at_least=at_least or 0, timeout=timeout, missing_ok=missing_ok)
+    if decode:
+        return [each._asdict() for each in k._decode(topic, found, native=False)]
+    return list(map(record_to_json, found))
+
+
+def _register_schema(
+    k: BrokerFixture,
+    subject: str,
+    schema: str | _Json,
+    type: str = "AVRO",
+    references: dict[str, str] | None = None,
+) -> _Json:
+    return {"id": k.register_schema(subject, schema, type, references=references)}
+
+
+def _schema_registry(k: BrokerFixture) -> _Json:
+    return {"url": k.schema_registry_url}
+
+
+def _begin_registry_outage(k: BrokerFixture) -> None:
+    k.control.begin_registry_outage()
+
+
+def _end_registry_outage(k: BrokerFixture) -> None:
+    k.control.end_registry_outage()
+
+
+# -- groups -------------------------------------------------------------------------------------
 
 
 def _group(
-    control: "Control", group: str, members: str | None = None, seconds: str = "10"
-) -> object:
+    k: BrokerFixture, group: str, members: _Count | None = None, seconds: _Seconds | None = None
+) -> _Json:
+    timeout = _timeout(seconds, "members", members)
     if members is None:
-        status = control.group(group)
-    else:
-        timeout = min(float(seconds), _WAIT_SECONDS_MAX)
-        status = waiting.until_assigned(control, group, int(members), timeout)
-    described = [
+        return _group_to_json(k.control.group(group))
+    return _group_to_json(waiting.until_assigned(k.control, group, members, timeout))
+
+
+def _group_to_json(status: GroupStatus) -> _Json:
+    members = [
         each._asdict() | {"assignment": [{"topic": t, "partition": p} for t, p in each.assignment]}
         for each in status.members
     ]
-    return status._asdict() | {"members": described}
+    return status._asdict() | {"members": members}
 
 
-def _offsets(body: Mapping[str, Any]) -> dict[tuple[str, int], int]:
-    if not all(isinstance(each, dict) and all(map(str.isdecimal, each)) for each in body.values()):
-        raise ValueError('give offsets by topic and partition, such as {"orders": {"0": 7}}')
-    return {(topic, int(p)): offset for topic in body for p, offset in body[topic].items()}
+def _wait_until_consumed(
+    k: BrokerFixture, group: str, topic: str | None = None, seconds: _Seconds = _WAIT_SECONDS
+) -> None:
+    k.wait_until_consumed(group, topic, timeout=seconds)
 
 
-def _chaos_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "POST", ["chaos"]:
-            return {"seed": control.start_chaos(**request.body)}
-        case "POST", ["chaos", "mark"]:
-            control.mark_chaos()
-        case "POST", ["chaos", "settle"]:
-            return {"settled": control.settle_chaos()}
-        case "GET", ["chaos"]:
-            return control.chaos()._asdict()
-        case "GET", ["chaos", "outcome"]:
-            return control.chaos_outcome()._asdict()
-        case "DELETE", ["chaos"]:
-            control.stop_chaos()
-        case _:
-            raise request.unknown_route()
-    return {}
+def _lag(k: BrokerFixture, group: str, topic: str | None = None) -> _Json:
+    return {"lag": k.lag(group, topic)}
 
 
-def _fault_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "POST", ["faults"]:
-            plan = Plan(request.body.pop("action", ERROR), **request.body)
-            return {"id": control.add_fault(plan)}
-        case "DELETE", ["faults"]:
-            control.clear_faults()
-        case _:
-            raise request.unknown_route()
-    return {}
+def _offsets(k: BrokerFixture, group: str, topic: str | None = None) -> list[_Json]:
+    return [each._asdict() for each in k.control.group_offsets(group, topic)]
 
 
-def _routes_of_one_fault(control: "Control", request: Request, fault_id: int) -> object:
+def _set_offsets(k: BrokerFixture, group: str, body: _Json) -> None:
+    for topic, given in body.items():
+        if not (isinstance(given, dict) and all(map(str.isdecimal, given))):
+            raise ValueError(f'give the offsets of {topic!r} by partition, such as {{"0": 7}}')
+    offsets = {(topic, int(p)): offset for topic in body for p, offset in body[topic].items()}
+    k.set_offsets(group, offsets)
+
+
+def _configure_group(k: BrokerFixture, group: str, body: _Json) -> None:
+    k.configure_group(group, body)
+
+
+def _add_member(k: BrokerFixture, group: str) -> None:
+    k.control.add_guest(group)
+
+
+def _remove_member(k: BrokerFixture, group: str) -> None:
+    k.control.remove_guest(group)
+
+
+# -- faults -------------------------------------------------------------------------------------
+
+
+def _add_fault(k: BrokerFixture, body: _Json) -> _Json:
+    plan = Plan(**bind_fields({"action": ERROR, **body}, parameters_of(Plan)))
+    _refuse_conflicts(plan)
+    return {"id": k.control.add_fault(plan)}
+
+
+def _refuse_conflicts(plan: Plan) -> None:
+    """Raise ValueError for the combinations that Python's builder of faults cannot express."""
+    if plan.error is not None and plan.action != ERROR:
+        raise ValueError(f"a fault with the action {plan.action!r} has no error")
+    if plan.seconds and plan.action != DELAY:
+        raise ValueError(f"seconds needs the action {DELAY!r}")
+    is_times_implied = plan.on_call is not None and plan.times == 1
+    frequencies = (None if is_times_implied else plan.times, plan.on_call, plan.probability)
+    if sum(each is not None for each in frequencies) > 1:
+        raise ValueError("a fault has only one of times, on_call and probability")
+
+
+def _fault(
+    k: BrokerFixture, id: int, fired: _Count | None = None, seconds: _Seconds | None = None
+) -> _Json:
+    timeout = _timeout(seconds, "fired", fired)
+    with _existing_fault(id):
+        has_fired = k.control.wait_for_fault(id, fired or 0, timeout)
+        state = k.control.fault(id)
+    if not has_fired:
+        raise TimeoutError(
+            f"fault {id} fired {state.fired} times, expected at least {fired} within {timeout} s; "
+            f"{state.matched} requests matched it"
+        )
+    return state._asdict()
+
+
+def _release_fault(k: BrokerFixture, id: int) -> None:
+    with _existing_fault(id):
+        k.control.release_fault(id)
+
+
+def _remove_fault(k: BrokerFixture, id: int) -> None:
+    with _existing_fault(id):
+        k.control.fault(id)
+    k.control.remove_fault(id)
+
+
+@contextmanager
+def _existing_fault(id: int) -> Iterator[None]:
     try:
-        state = control.fault(fault_id)
+        yield
     except KeyError:
-        raise HttpError(404, f"fault {fault_id} does not exist") from None
-    match request.method, request.path:
-        case "GET", ["faults", _]:
-            if "fired" in request.query:
-                seconds = min(float(request.query.get("seconds", 10)), _WAIT_SECONDS_MAX)
-                control.wait_for_fault(fault_id, int(request.query["fired"]), seconds)
-                state = control.fault(fault_id)
-            return state._asdict()
-        case "POST", ["faults", _, "release"]:
-            control.release_fault(fault_id)
-        case "DELETE", ["faults", _]:
-            control.remove_fault(fault_id)
-        case _:
-            raise request.unknown_route()
-    return {}
+        raise HttpError(HTTPStatus.NOT_FOUND, f"fault {id} does not exist") from None
 
 
-def _registry_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "POST", ["schema-registry"]:
-            return {"url": control.schema_registry_url()}
-        case "POST", ["schema-registry", "outage"]:
-            control.begin_registry_outage()
-        case "DELETE", ["schema-registry", "outage"]:
-            control.end_registry_outage()
-        case _:
-            raise request.unknown_route()
-    return {}
+def _clear_faults(k: BrokerFixture) -> None:
+    k.faults.clear()
 
 
-def _broker_routes(control: "Control", request: Request) -> object:
-    match request.method, request.path:
-        case "GET", ["report"]:
-            return control.report()
-        case "POST", ["restart"]:
-            control.restart()
-        case "POST", ["outage"]:
-            control.begin_outage()
-        case "DELETE", ["outage"]:
-            control.end_outage()
-        case "GET", ["requests"]:
-            return [each._asdict() for each in control.requests(request.query.get("api"))]
-        case "GET", ["clock"]:
-            return {"now_ms": control.now_ms()}
-        case "POST", ["clock"]:
-            control.advance(total_seconds(**request.body))
-            return {"now_ms": control.now_ms()}
-        case "POST", ["disk"]:
-            control.disk(request.body.get("state", ""))
-        case "POST", ["client-certificates", name]:
-            return control.client_certificate(name)
-        case _:
-            raise request.unknown_route()
-    return {}
+# -- chaos --------------------------------------------------------------------------------------
+
+
+def _start_chaos(
+    k: BrokerFixture,
+    seed: int | None = None,
+    events: _Names | None = None,
+    exclude: _Names | None = None,
+    clients: _Names | None = None,
+    exclude_clients: _Names | None = None,
+) -> _Json:
+    seed = k.chaos.start(
+        seed,
+        events=events or (),
+        exclude=exclude or (),
+        clients=clients or (),
+        exclude_clients=exclude_clients or (),
+    )
+    return {"seed": seed}
+
+
+def _chaos(k: BrokerFixture) -> _Json:
+    return k.control.chaos()._asdict()
+
+
+def _stop_chaos(k: BrokerFixture) -> None:
+    k.chaos.stop()
+
+
+def _chaos_outcome(k: BrokerFixture) -> _Json:
+    return k.control.chaos_outcome()._asdict()
+
+
+def _mark_chaos(k: BrokerFixture) -> None:
+    k.control.mark_chaos()
+
+
+def _settle_chaos(k: BrokerFixture) -> _Json:
+    return {"settled": k.control.settle_chaos()}
+
+
+# -- the brokers as a whole ---------------------------------------------------------------------
+
+
+def _report(k: BrokerFixture) -> Mapping[str, list[str]]:
+    return k.control.report()
+
+
+def _report_as_text(k: BrokerFixture) -> _Json:
+    return {"text": k.report()}
+
+
+def _requests(k: BrokerFixture, api: str | None = None) -> list[_Json]:
+    return [each._asdict() for each in k.control.requests(api)]
+
+
+def _clock(k: BrokerFixture) -> _Json:
+    return {"now_ms": k.clock.now_ms}
+
+
+def _advance_clock(
+    k: BrokerFixture, seconds: float = 0, minutes: float = 0, hours: float = 0, days: float = 0
+) -> _Json:
+    k.clock.advance(seconds, minutes=minutes, hours=hours, days=days)
+    return _clock(k)
+
+
+def _disk(k: BrokerFixture, state: str) -> None:
+    k.control.disk(state)
+
+
+# -- clusters -----------------------------------------------------------------------------------
+
+
+def _brokers(cluster: KavkaCluster) -> _Json:
+    return {"brokers": cluster.brokers, "controller": cluster.controller}
+
+
+def _partition(cluster: KavkaCluster, topic: str, partition: int) -> _Json:
+    return {"leader": cluster.leader(topic, partition), "isr": cluster.isr(topic, partition)}
+
+
+def _move_leader(cluster: KavkaCluster, topic: str, partition: int, to: int | None = None) -> _Json:
+    return {"leader": cluster.move_leader(topic, partition, to=to)}
+
+
+_OF_ANY_FIXTURE: Final[Mapping[str, Callable[..., object]]] = {
+    "GET /connection": _connection,
+    "GET /client-config": _client_config,
+    "POST /client-certificates/{name}": _client_certificate,
+    "POST /topics": BrokerFixture.create_topic,
+    "POST /topics/{topic}/partitions": BrokerFixture.add_partitions,
+    "POST /topics/{topic}/delete-records": BrokerFixture.delete_records,
+    "POST /topics/{topic}/marker": BrokerFixture.add_marker,
+    "POST /seed": _seed,
+    "GET /records/{topic}": _records,
+    "POST /schemas/{subject}": _register_schema,
+    "POST /schema-registry": _schema_registry,
+    "POST /schema-registry/outage": _begin_registry_outage,
+    "DELETE /schema-registry/outage": _end_registry_outage,
+    "GET /groups/{group}": _group,
+    "GET /groups/{group}/consumed": _wait_until_consumed,
+    "GET /groups/{group}/lag": _lag,
+    "GET /offsets/{group}": _offsets,
+    "POST /groups/{group}/offsets": _set_offsets,
+    "POST /groups/{group}/config": _configure_group,
+    "POST /groups/{group}/redeliver": BrokerFixture.redeliver,
+    "POST /groups/{group}/rebalance": BrokerFixture.rebalance,
+    "POST /groups/{group}/expel": BrokerFixture.expel,
+    "POST /groups/{group}/another-member": _add_member,
+    "DELETE /groups/{group}/another-member": _remove_member,
+    "POST /producers/{transactional_id}/fence": BrokerFixture.fence_producer,
+    "POST /faults": _add_fault,
+    "DELETE /faults": _clear_faults,
+    "GET /faults/{id}": _fault,
+    "POST /faults/{id}/release": _release_fault,
+    "DELETE /faults/{id}": _remove_fault,
+    "POST /chaos": _start_chaos,
+    "GET /chaos": _chaos,
+    "DELETE /chaos": _stop_chaos,
+    "GET /chaos/outcome": _chaos_outcome,
+    "POST /chaos/mark": _mark_chaos,
+    "POST /chaos/settle": _settle_chaos,
+    "GET /report": _report,
+    "GET /report/text": _report_as_text,
+    "GET /requests": _requests,
+    "GET /clock": _clock,
+    "POST /clock": _advance_clock,
+    "POST /disk": _disk,
+    "POST /outage": BrokerFixture.begin_outage,
+    "DELETE /outage": BrokerFixture.end_outage,
+    "POST /restart": BrokerFixture.restart,
+}
+
+_OF_CLUSTERS: Final[Mapping[str, Callable[..., object]]] = {
+    "GET /brokers": _brokers,
+    "POST /brokers/{broker}/kill": KavkaCluster.kill,
+    "POST /brokers/{broker}/stop": KavkaCluster.stop,
+    "POST /brokers/{broker}/start": KavkaCluster.start,
+    "POST /brokers/{broker}/pause": KavkaCluster.pause,
+    "POST /brokers/{broker}/expire": KavkaCluster.expire,
+    "POST /cuts/{one}/{other}": KavkaCluster.cut,
+    "DELETE /cuts": KavkaCluster.heal,
+    "GET /topics/{topic}/partitions/{partition}": _partition,
+    "POST /topics/{topic}/partitions/{partition}/move-leader": _move_leader,
+}
+
+
+def all_routes(between_tests: Callable[[], AbstractContextManager[None]]) -> list[Route]:
+    """Return the routes. Each reset runs inside a context of ``between_tests``."""
+
+    def reset(k: BrokerFixture, keep_data: bool = False) -> None:
+        control = k.control
+        assert isinstance(control, LocalControl)
+        with between_tests():
+            if keep_data:
+                control.recover()
+            else:
+                k.reset()
+
+    return [
+        Route("POST /reset", reset),
+        *(Route(*each) for each in _OF_ANY_FIXTURE.items()),
+        *(Route(*each, needs_cluster=True) for each in _OF_CLUSTERS.items()),
+    ]
