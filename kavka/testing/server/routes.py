@@ -10,11 +10,12 @@ from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
+from kavka.testing.brokers import settings
 from kavka.testing.brokers.events import GroupStatus
 from kavka.testing.control import LocalControl
 from kavka.testing.faults.fault_rules import DELAY, ERROR, Plan
 from kavka.testing.fixtures import waiting
-from kavka.testing.fixtures.base import BrokerFixture
+from kavka.testing.fixtures.base import BrokerFixture, settings_as_text
 from kavka.testing.fixtures.cluster import KavkaCluster
 from kavka.testing.records import NewRecord, record_to_json, seed_from_json
 from kavka.testing.server.dispatch import HttpError, Route, bind_fields, parameters_of
@@ -33,6 +34,12 @@ def _timeout(seconds: float | None, name: str, awaited: int | None) -> float:
     if seconds is not None and awaited is None:
         raise ValueError(f"seconds limits the wait for {name}, which is missing")
     return _WAIT_SECONDS if seconds is None else seconds
+
+
+def _local(k: BrokerFixture) -> LocalControl:
+    control = k.control
+    assert isinstance(control, LocalControl)
+    return control
 
 
 # -- connecting ---------------------------------------------------------------------------------
@@ -74,9 +81,16 @@ def _records(
     seconds: _Seconds | None = None,
     decode: bool = False,
     missing_ok: bool = False,
+    since_reset: bool = False,
 ) -> list[_Json]:
     timeout = _timeout(seconds, "at_least", at_least)
-    found = k.records(topic, at_least=at_least or 0, timeout=timeout, missing_ok=missing_ok)
+    control = _local(k).since_recovery() if since_reset else k.control
+    try:
+        found = waiting.for_records(control, topic, at_least or 0, timeout, missing_ok)
+    except TimeoutError as error:
+        if since_reset:
+            raise TimeoutError(f"{error}. Records from before the last reset do not count") from None
+        raise
     if decode:
         return [each._asdict() for each in k._decode(topic, found, native=False)]
     return list(map(record_to_json, found))
@@ -273,6 +287,10 @@ def _requests(k: BrokerFixture, api: str | None = None) -> list[_Json]:
     return [each._asdict() for each in k.control.requests(api)]
 
 
+def _apply_settings(k: BrokerFixture, body: _Json) -> None:
+    _local(k).run(settings.apply, settings_as_text(body))
+
+
 def _clock(k: BrokerFixture) -> _Json:
     return {"now_ms": k.clock.now_ms}
 
@@ -343,6 +361,7 @@ _OF_ANY_FIXTURE: Final[Mapping[str, Callable[..., object]]] = {
     "GET /report": _report,
     "GET /report/text": _report_as_text,
     "GET /requests": _requests,
+    "POST /settings": _apply_settings,
     "GET /clock": _clock,
     "POST /clock": _advance_clock,
     "POST /disk": _disk,
@@ -369,11 +388,9 @@ def all_routes(between_tests: Callable[[], AbstractContextManager[None]]) -> lis
     """Return the routes. Each reset runs inside a context of ``between_tests``."""
 
     def reset(k: BrokerFixture, keep_data: bool = False) -> None:
-        control = k.control
-        assert isinstance(control, LocalControl)
         with between_tests():
             if keep_data:
-                control.recover()
+                _local(k).recover()
             else:
                 k.reset()
 
