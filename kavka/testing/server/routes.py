@@ -88,9 +88,8 @@ def _records(
     try:
         found = waiting.for_records(control, topic, at_least or 0, timeout, missing_ok)
     except TimeoutError as error:
-        if since_reset:
-            raise TimeoutError(f"{error}. Records from before the last reset do not count") from None
-        raise
+        remark = ". Records from before the last reset do not count" if since_reset else ""
+        raise TimeoutError(f"{error}{remark}") from None
     if decode:
         return [each._asdict() for each in k._decode(topic, found, native=False)]
     return list(map(record_to_json, found))
