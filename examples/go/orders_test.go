@@ -5,11 +5,15 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
 	"net/http"
 	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 )
@@ -24,7 +28,12 @@ func start(t *testing.T) kavka {
 	if control := os.Getenv("KAVKA_CONTROL_URL"); control != "" { // kavka sweep has started a broker
 		return kavka{os.Getenv("KAVKA_BOOTSTRAP_SERVER"), control}
 	}
-	command := exec.Command("kavka", "serve", "--ephemeral")
+	return serve(t)
+}
+
+func serve(t *testing.T, options ...string) kavka {
+	t.Helper()
+	command := exec.Command("kavka", append([]string{"serve", "--ephemeral"}, options...)...)
 	command.Stderr = os.Stderr
 	out, err := command.StdoutPipe()
 	if err == nil {
@@ -44,74 +53,114 @@ func start(t *testing.T) kavka {
 	return broker
 }
 
-func (k kavka) call(t *testing.T, method, path string, body, result any) {
+// call sends a request to the control API. A wait that times out fails the test, with the cause.
+func (k kavka) call(t *testing.T, method, path string, body map[string]any, result any) {
 	t.Helper()
-	data, _ := json.Marshal(body)
+	var data []byte
+	if body != nil {
+		data, _ = json.Marshal(body)
+	}
 	request, _ := http.NewRequest(method, k.Control+path, bytes.NewReader(data))
 	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
+	data, _ = io.ReadAll(response.Body)
 	if response.StatusCode != http.StatusOK {
-		t.Fatal(path, response.Status)
+		t.Fatalf("%s %s: %s", method, path, data)
 	}
-	if err := json.NewDecoder(response.Body).Decode(result); err != nil {
+	if result != nil {
+		if err := json.Unmarshal(data, result); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// expectOrders waits for as many orders as are expected, and compares them.
+func (k kavka) expectOrders(t *testing.T, expected ...string) {
+	t.Helper()
+	var records []struct{ Value string }
+	k.call(t, "GET", fmt.Sprint("/records/orders?at_least=", len(expected)), nil, &records)
+	var orders []string
+	for _, record := range records {
+		orders = append(orders, record.Value)
+	}
+	if !slices.Equal(orders, expected) {
+		t.Fatalf("the orders are %q, expected %q", orders, expected)
+	}
+}
+
+func (k kavka) client(t *testing.T, options ...kgo.Opt) *kgo.Client {
+	t.Helper()
+	servers := kgo.SeedBrokers(strings.Split(k.BootstrapServers, ",")...)
+	client, err := kgo.NewClient(append(options, servers)...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(client.Close)
+	return client
+}
+
+func placeOrder(t *testing.T, shop *kgo.Client, order string) {
+	t.Helper()
+	record := &kgo.Record{Topic: "orders", Value: []byte(order)}
+	if err := shop.ProduceSync(t.Context(), record).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func placeOrder(servers, order string) error {
-	client, err := kgo.NewClient(kgo.SeedBrokers(servers), kgo.DefaultProduceTopic("orders"))
-	if err != nil {
-		return err
-	}
-	defer client.Close()
-	return client.ProduceSync(context.Background(), kgo.StringRecord(order)).FirstErr()
-}
-
-// shipOrders returns once it has shipped count orders. A set makes a redelivered order harmless.
-func shipOrders(ctx context.Context, servers string, count int) (map[string]bool, error) {
-	client, err := kgo.NewClient(
-		kgo.SeedBrokers(servers), kgo.ConsumerGroup("shipping"), kgo.ConsumeTopics("paid"))
-	if err != nil {
-		return nil, err
-	}
-	defer client.Close()
+// shipOrders ships until ctx ends. A set makes a redelivered order harmless.
+func shipOrders(ctx context.Context, client *kgo.Client) map[string]bool {
 	shipped := map[string]bool{}
-	for len(shipped) < count && ctx.Err() == nil {
+	for ctx.Err() == nil {
 		client.PollFetches(ctx).EachRecord(func(order *kgo.Record) {
 			shipped[string(order.Value)] = true
 		})
+		_ = client.CommitUncommittedOffsets(ctx) // if this fails, the orders come again
 	}
-	return shipped, ctx.Err()
+	return shipped
 }
 
 func TestEveryPaidOrderIsShipped(t *testing.T) {
 	broker := start(t)
-	broker.call(t, "POST", "/seed", map[string]any{"paid": []string{"brush", "paint"}}, &struct{}{})
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	shipped, err := shipOrders(ctx, broker.BootstrapServers, 2)
-	if err != nil || !shipped["brush"] || !shipped["paint"] {
-		t.Fatal(shipped, err)
+	broker.call(t, "POST", "/seed", map[string]any{"paid": []string{"brush", "paint"}}, nil)
+	client := broker.client(t, kgo.ConsumerGroup("shipping"), kgo.ConsumeTopics("paid"))
+	ctx, stop := context.WithCancel(t.Context())
+	result := make(chan map[string]bool, 1)
+	go func() { result <- shipOrders(ctx, client) }()
+	broker.call(t, "GET", "/groups/shipping/consumed?seconds=30", nil, nil)
+	stop()
+	shipped := slices.Sorted(maps.Keys(<-result))
+	if !slices.Equal(shipped, []string{"brush", "paint"}) {
+		t.Fatal(shipped)
 	}
 }
 
-func TestAnOrderSurvivesALeaderChange(t *testing.T) {
+func TestAnOrderSurvivesAnError(t *testing.T) {
 	broker := start(t)
-	var none struct{}
-	broker.call(t, "POST", "/topics", map[string]any{"name": "orders"}, &none)
-	var fault struct{ ID, Fired int }
+	broker.call(t, "POST", "/topics", map[string]any{"name": "orders"}, nil)
+	var fault struct{ ID int }
 	plan := map[string]any{"api": "Produce", "error": "NOT_LEADER_OR_FOLLOWER", "times": 1}
 	broker.call(t, "POST", "/faults", plan, &fault)
-	if err := placeOrder(broker.BootstrapServers, "two tins of paint"); err != nil {
-		t.Fatal(err)
+	placeOrder(t, broker.client(t), "two tins of paint")
+	broker.call(t, "GET", fmt.Sprintf("/faults/%d?fired=1", fault.ID), nil, nil)
+	broker.expectOrders(t, "two tins of paint")
+}
+
+func TestOrdersSurviveTheCrashOfTheirLeader(t *testing.T) {
+	if os.Getenv("KAVKA_CONTROL_URL") != "" {
+		t.Skip("a sweep does not disturb the cluster that this test starts")
 	}
-	broker.call(t, "GET", "/faults/1", none, &fault)
-	var records []struct{ Value string }
-	broker.call(t, "GET", "/records/orders", none, &records)
-	if fault.Fired != 1 || len(records) != 1 || records[0].Value != "two tins of paint" {
-		t.Fatal(fault, records)
-	}
+	cluster := serve(t, "--brokers", "3")
+	cluster.call(t, "POST", "/topics", map[string]any{"name": "orders"}, nil)
+	shop := cluster.client(t)
+	placeOrder(t, shop, "brush")
+	cluster.expectOrders(t, "brush")
+
+	var partition struct{ Leader int }
+	cluster.call(t, "GET", "/topics/orders/partitions/0", nil, &partition)
+	cluster.call(t, "POST", fmt.Sprintf("/brokers/%d/kill", partition.Leader), nil, nil)
+	placeOrder(t, shop, "paint")
+	cluster.expectOrders(t, "brush", "paint")
 }

@@ -25,11 +25,13 @@ before(async () => {
 
 after(() => broker?.kill());
 
+// Sends a request to the control API. A wait that times out fails the test, with the cause.
 async function control(path, body) {
   const options = body && { method: "POST", body: JSON.stringify(body) };
   const response = await fetch(kavka.control + path, options);
-  assert.ok(response.ok, path);
-  return response.json();
+  const result = await response.json();
+  assert.ok(response.ok, `${path}: ${result.error}`);
+  return result;
 }
 
 function client() {
@@ -44,26 +46,22 @@ async function placeOrder(order) {
   await producer.disconnect();
 }
 
-// Resolves once it has shipped enough orders. A set makes a redelivered order harmless.
-async function shipOrders(count) {
+// Ships in the background. A set makes a redelivered order harmless.
+async function startShipping() {
   const consumer = client().consumer({ groupId: "shipping", maxWaitTimeInMs: 200 });
   const shipped = new Set();
   await consumer.connect();
   await consumer.subscribe({ topic: "paid", fromBeginning: true });
-  await new Promise((resolve, reject) => {
-    async function eachMessage({ message }) {
-      shipped.add(message.value.toString());
-      if (shipped.size === count) resolve();
-    }
-    consumer.run({ eachMessage }).catch(reject);
-  });
-  await consumer.disconnect();
-  return shipped;
+  await consumer.run({ eachMessage: async ({ message }) => shipped.add(message.value.toString()) });
+  return { shipped, stop: () => consumer.disconnect() };
 }
 
-test("every paid order is shipped", async () => {
+test("every paid order is shipped", async (t) => {
   await control("/seed", { paid: ["brush", "paint"] });
-  assert.deepStrictEqual(await shipOrders(2), new Set(["brush", "paint"]));
+  const { shipped, stop } = await startShipping();
+  t.after(stop);
+  await control("/groups/shipping/consumed?seconds=30");
+  assert.deepStrictEqual(shipped, new Set(["brush", "paint"]));
 });
 
 test("an order survives a leader change", async () => {
@@ -71,7 +69,7 @@ test("an order survives a leader change", async () => {
   const plan = { api: "Produce", error: "NOT_LEADER_OR_FOLLOWER", times: 1 };
   const { id } = await control("/faults", plan);
   await placeOrder("two tins of paint");
-  assert.strictEqual((await control(`/faults/${id}`)).fired, 1);
-  const records = await control("/records/orders");
+  await control(`/faults/${id}?fired=1`);
+  const records = await control("/records/orders?at_least=1");
   assert.deepStrictEqual(records.map((record) => record.value), ["two tins of paint"]);
 });
