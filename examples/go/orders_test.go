@@ -129,7 +129,7 @@ func TestEveryPaidOrderIsShipped(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	result := make(chan map[string]bool, 1)
 	go func() { result <- shipOrders(ctx, client) }()
-	broker.call(t, "GET", "/groups/shipping/consumed?seconds=30", nil, nil)
+	broker.call(t, "GET", "/groups/shipping/consumed?seconds=15", nil, nil)
 	stop()
 	shipped := slices.Sorted(maps.Keys(<-result))
 	if !slices.Equal(shipped, []string{"brush", "paint"}) {

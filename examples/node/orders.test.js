@@ -52,7 +52,13 @@ async function startShipping() {
   const shipped = new Set();
   await consumer.connect();
   await consumer.subscribe({ topic: "paid", fromBeginning: true });
-  await consumer.run({ eachMessage: async ({ message }) => shipped.add(message.value.toString()) });
+  async function eachMessage({ topic, partition, message }) {
+    shipped.add(message.value.toString());
+    // An automatic commit that fails is repeated only with the next order.
+    const offset = String(BigInt(message.offset) + 1n);
+    await consumer.commitOffsets([{ topic, partition, offset }]);
+  }
+  await consumer.run({ autoCommit: false, eachMessage });
   return { shipped, stop: () => consumer.disconnect() };
 }
 
@@ -60,7 +66,7 @@ test("every paid order is shipped", async (t) => {
   await control("/seed", { paid: ["brush", "paint"] });
   const { shipped, stop } = await startShipping();
   t.after(stop);
-  await control("/groups/shipping/consumed?seconds=30");
+  await control("/groups/shipping/consumed?seconds=15");
   assert.deepStrictEqual(shipped, new Set(["brush", "paint"]));
 });
 
