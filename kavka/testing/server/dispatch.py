@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from functools import cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import SplitResult, parse_qsl, unquote
 
 import msgspec
@@ -19,8 +19,8 @@ from kavka.testing.messages.request_log import suggestion
 if TYPE_CHECKING:
     from kavka.testing.fixtures.base import BrokerFixture
 
-BODY: Final = "body"
-"""The name of a parameter that takes the whole body, whose fields the test has named."""
+type Body = dict[str, Any]
+"""The type of a parameter that takes the whole body, whose fields the test has named."""
 
 
 class HttpError(Exception):
@@ -43,7 +43,7 @@ class Route(NamedTuple):
     """A method and a path, such as ``GET /records/{topic}``, and the function that serves them.
 
     The function's first parameter is the fixture, and the path fills those that it names. The
-    others are fields of the body, or query parameters if the route is a GET or takes a ``body``.
+    others are fields of the body, or query parameters if the route is a GET or takes a ``Body``.
     """
 
     pattern: str
@@ -69,7 +69,7 @@ class Route(NamedTuple):
         """The parameters that the query or the body's fields fill."""
         _fixture, *others = parameters_of(self.function).values()
         named = (each for each in others if f"{{{each.name}}}" not in self.pattern)
-        return {each.name: each for each in named if each.name != BODY}
+        return {each.name: each for each in named if each.annotation is not Body}
 
 
 def respond(routes: Iterable[Route], fixture: BrokerFixture, request: Request) -> object:
@@ -87,12 +87,12 @@ def respond(routes: Iterable[Route], fixture: BrokerFixture, request: Request) -
 def _arguments(route: Route, parts: Mapping[str, str], request: Request) -> dict[str, Any]:
     parameters = parameters_of(route.function)
     query = without_repeats(parse_qsl(request.url.query, keep_blank_values=True, errors="strict"))
-    takes_body = BODY in parameters
-    takes_query = takes_body or request.method == "GET"
+    whole = {name: request.body for name, each in parameters.items() if each.annotation is Body}
+    takes_query = bool(whole) or request.method == "GET"
     arguments = {name: _from_text(text, parameters[name]) for name, text in parts.items()}
     arguments |= _bind(query, route.options if takes_query else {}, "parameter", _from_text)
-    if takes_body:
-        return arguments | {BODY: request.body}
+    if whole:
+        return arguments | whole
     return arguments | bind_fields(request.body, {} if takes_query else route.options)
 
 

@@ -18,7 +18,7 @@ from kavka.testing.fixtures import waiting
 from kavka.testing.fixtures.base import BrokerFixture, settings_as_text
 from kavka.testing.fixtures.cluster import KavkaCluster
 from kavka.testing.records import NewRecord, record_to_json, seed_from_json
-from kavka.testing.server.dispatch import HttpError, Route, bind_fields, parameters_of
+from kavka.testing.server.dispatch import Body, HttpError, Route, bind_fields, parameters_of
 
 _WAIT_SECONDS: Final = 10.0
 _WAIT_SECONDS_MAX: Final = 86_400
@@ -64,7 +64,7 @@ def _client_certificate(k: BrokerFixture, name: str) -> dict[str, str]:
 # -- topics, records and schemas ----------------------------------------------------------------
 
 
-def _seed(k: BrokerFixture, body: _Json, encode: bool = False) -> None:
+def _seed(k: BrokerFixture, body: Body, encode: bool = False) -> None:
     k.seed({topic: _seeds(topic, items) for topic, items in body.items()}, encode=encode)
 
 
@@ -151,7 +151,7 @@ def _offsets(k: BrokerFixture, group: str, topic: str | None = None) -> list[_Js
     return [each._asdict() for each in k.control.group_offsets(group, topic)]
 
 
-def _set_offsets(k: BrokerFixture, group: str, body: _Json) -> None:
+def _set_offsets(k: BrokerFixture, group: str, body: Body) -> None:
     for topic, given in body.items():
         if not (isinstance(given, dict) and all(map(str.isdecimal, given))):
             raise ValueError(f'give the offsets of {topic!r} by partition, such as {{"0": 7}}')
@@ -159,7 +159,7 @@ def _set_offsets(k: BrokerFixture, group: str, body: _Json) -> None:
     k.set_offsets(group, offsets)
 
 
-def _configure_group(k: BrokerFixture, group: str, body: _Json) -> None:
+def _configure_group(k: BrokerFixture, group: str, body: Body) -> None:
     k.configure_group(group, body)
 
 
@@ -174,7 +174,7 @@ def _remove_member(k: BrokerFixture, group: str) -> None:
 # -- faults -------------------------------------------------------------------------------------
 
 
-def _add_fault(k: BrokerFixture, body: _Json) -> _Json:
+def _add_fault(k: BrokerFixture, body: Body) -> _Json:
     plan = Plan(**bind_fields({"action": ERROR, **body}, parameters_of(Plan)))
     _refuse_conflicts(plan)
     return {"id": k.control.add_fault(plan)}
@@ -286,7 +286,7 @@ def _requests(k: BrokerFixture, api: str | None = None) -> list[_Json]:
     return [each._asdict() for each in k.control.requests(api)]
 
 
-def _apply_settings(k: BrokerFixture, body: _Json) -> None:
+def _apply_settings(k: BrokerFixture, body: Body) -> None:
     _local(k).run(settings.apply, settings_as_text(body))
 
 
