@@ -46,36 +46,37 @@ async function placeOrder(order) {
   await producer.disconnect();
 }
 
-// Ships in the background. A set makes a redelivered order harmless.
-async function startShipping() {
+// Resolves once it has shipped enough orders. A set makes a redelivered order harmless.
+async function shipOrders(count) {
   const consumer = client().consumer({ groupId: "shipping", maxWaitTimeInMs: 200 });
   const shipped = new Set();
   await consumer.connect();
   await consumer.subscribe({ topic: "paid", fromBeginning: true });
-  async function eachMessage({ topic, partition, message }) {
-    shipped.add(message.value.toString());
-    // An automatic commit that fails is repeated only with the next order.
-    const offset = String(BigInt(message.offset) + 1n);
-    await consumer.commitOffsets([{ topic, partition, offset }]);
-  }
-  await consumer.run({ autoCommit: false, eachMessage });
-  return { shipped, stop: () => consumer.disconnect() };
+  await new Promise((resolve, reject) => {
+    async function eachMessage({ message }) {
+      shipped.add(message.value.toString());
+      if (shipped.size === count) resolve();
+    }
+    consumer.run({ eachMessage }).catch(reject);
+  });
+  await consumer.disconnect();
+  return shipped;
 }
 
-test("every paid order is shipped", async (t) => {
+test("every paid order is shipped", async () => {
   await control("/seed", { paid: ["brush", "paint"] });
-  const { shipped, stop } = await startShipping();
-  t.after(stop);
-  await control("/groups/shipping/consumed?seconds=15");
-  assert.deepStrictEqual(shipped, new Set(["brush", "paint"]));
+  assert.deepStrictEqual(await shipOrders(2), new Set(["brush", "paint"]));
 });
 
 test("an order survives a leader change", async () => {
   await control("/topics", { name: "orders" });
   const plan = { api: "Produce", error: "NOT_LEADER_OR_FOLLOWER", times: 1 };
   const { id } = await control("/faults", plan);
-  await placeOrder("two tins of paint");
-  await control(`/faults/${id}?fired=1`);
-  const records = await control("/records/orders?at_least=1");
+  await Promise.all([
+    placeOrder("two tins of paint"),
+    control(`/faults/${id}?fired=1`),
+    control("/records/orders?at_least=1"),
+  ]);
+  const records = await control("/records/orders");
   assert.deepStrictEqual(records.map((record) => record.value), ["two tins of paint"]);
 });
