@@ -21,7 +21,7 @@ from kavka.broker.config_changes import (
 )
 from kavka.broker.config_describer import ConfigDescriber
 from kavka.broker.security import stored_secrets
-from kavka.config import dynamic, listener_overrides, topic
+from kavka.config import dynamic, kafka_strict, listener_overrides, topic
 from kavka.config.limits import (
     CONFIG_CHARACTERS_MAX,
     GROUP_CONFIG_ID_CHARACTERS_MAX,
@@ -186,6 +186,7 @@ class ConfigAdmin:
         try:
             usable = dynamic.without_rejected(self._config, overrides, per_broker, named)
             changed = dynamic.validate(self._config, usable, per_broker)
+            kafka_strict.check_broker(self._config, usable)
             sets_listeners = per_broker and self._sets_listeners(usable, named)
             if sets_listeners:
                 overrides = listener_overrides.without_leftovers(self._config, overrides)
@@ -402,6 +403,7 @@ class ConfigAdmin:
         require_topic_name(name)
         try:
             topic.validate(overrides)
+            kafka_strict.check_topic(self._config, overrides)
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if name not in self._metadata.topics:

@@ -9,11 +9,13 @@ from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kavka.config import kafka_strict
 from kavka.protocol import keys
 
 if TYPE_CHECKING:
     from kavka.config.broker import BrokerConfig
 
+_PRODUCE: Final = 0
 _END_TXN: Final = 26
 _END_TXN_WITH_NEW_EPOCH: Final = 5
 _CONSUMER_GROUP_HEARTBEAT: Final = 68
@@ -32,6 +34,14 @@ LAST_WITHOUT_KNOWN_IDS: Final = {**_LAST_WITH_TOPIC_NAMES, 1: 12}
 
 They include Fetch, because a consumer can have learned that id from the controller.
 """
+
+_LOWEST_IN_KAFKA_4: Final = {
+    0: 3,
+    1: 4,
+    **dict.fromkeys((8, 19, 23), 2),
+    **dict.fromkeys((2, 9, 20, 27, 29, 30, 31, 32, 34, 35, 38, 39, 40, 41), 1),
+}
+"""The lowest versions of the APIs whose first versions Kafka 4 has removed (KIP-896)."""
 
 
 class HandlerEntry(NamedTuple):
@@ -211,9 +221,21 @@ def has_topic_ids(config: "BrokerConfig") -> bool:
     return not config.has_fixed_protocol
 
 
+def served_versions(config: "BrokerConfig") -> dict[int, tuple[int, int]]:
+    """Return the API versions that applications may use."""
+    offered = offered_versions(config.get_str("compatibility"), has_topic_ids(config))
+    lowest = _LOWEST_IN_KAFKA_4 if kafka_strict.applies(config) else {}
+    return {key: (lowest.get(key, low), high) for key, (low, high) in offered.items()}
+
+
 def client_versions(config: "BrokerConfig") -> dict[int, tuple[int, int]]:
-    """Return the API versions that are offered to applications."""
-    return offered_versions(config.get_str("compatibility"), has_topic_ids(config))
+    """Return the API versions that are offered to applications.
+
+    As in Kafka, Produce always starts at 0, or librdkafka would turn compression off.
+    """
+    served = served_versions(config)
+    _, highest = served[_PRODUCE]
+    return served | {_PRODUCE: (0, highest)}
 
 
 def console_versions(config: "BrokerConfig") -> dict[int, tuple[int, int]]:

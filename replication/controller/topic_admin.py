@@ -10,8 +10,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, cycle
 from random import Random
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
+from kavka.config import kafka_strict
 from kavka.config.broker import BrokerConfig
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX, STORE_CHILDREN_MAX
 from kavka.config.option import ConfigError
@@ -53,6 +54,8 @@ from kavka.replication.store.base import (
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import TopicNode
 from kavka.runtime.time_slicing import gather_in_batches
+
+_KRAFT_TOPIC: Final = "__cluster_metadata"
 
 
 class PlannedTopic(NamedTuple):
@@ -198,6 +201,7 @@ class TopicAdmin:
             )
         try:
             validate(topic.configs)
+            kafka_strict.check_topic(self._config, topic.configs)
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if missing_keys is not None and enables_encryption(topic.configs, {}):
@@ -264,6 +268,9 @@ class TopicAdmin:
 
     def _check_name(self, name: str) -> None:
         require_topic_name(name)
+        if name == _KRAFT_TOPIC and kafka_strict.applies(self._config):
+            problem = f"Creation of internal topic {name} is prohibited ({kafka_strict.HINT})"
+            raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
         if "." in name or "_" in name:
             other = self._colliding().get(collision_name(name))
             if other is not None:

@@ -6,7 +6,7 @@ from fnmatch import fnmatchcase
 SUBJECTS = {
     "Identity and machines": "broker.* brokers.per.machine* cluster.id reserved.broker.max.id",
     "Profiles and compatibility": """
-        compatibility instance.flavour inter.broker.protocol.version kafka.defaults profile
+        compatibility instance.flavour inter.broker.protocol.version kafka.* profile
     """,
     "Listeners": """
         advertised.* control.plane.listener.name host.name inter.broker.listener.name
