@@ -105,7 +105,9 @@ class FaultyDisk(FileSystem):
         super().allocate(file, offset, length)
 
     def fdatasync(self, file: File) -> None:
-        self._check(file.path)  # no real sync: test data does not have to survive a power loss
+        # No real sync: test data does not have to survive a power loss.
+        if self.write_error != errno.ENOSPC:  # what a full disk has accepted, it can sync
+            self._check(file.path)
 
     def shared_volume(self, paths: Sequence[str]) -> str | None:
         # Report no shared volume, so that every sync calls fdatasync, which a test can make fail.
