@@ -18,11 +18,11 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context
 from datetime import timedelta
-from typing import Any, Final
+from typing import Final
 from weakref import WeakSet
 
 from kavka.runtime.clock import SystemClock
-from kavka.runtime.thread_pool import ThreadPool
+from kavka.runtime.executor import DaemonExecutor, complete
 
 # The current iteration may have checked its timers already; the next one certainly has not.
 _ITERATIONS: Final = 2
@@ -111,7 +111,7 @@ class ControlledLoop(asyncio.SelectorEventLoop):
 
     def __init__(self, clock: ControlledClock) -> None:
         self._time = clock.monotonic
-        self._workers = ThreadPool("kavka-worker", _WORKERS_MAX)
+        self._workers = DaemonExecutor("kavka-worker", _WORKERS_MAX)
         self.paused = False
         """True while a test blocks this loop. Other threads must not wait for a blocked loop."""
         self.has_deferred_work = False
@@ -136,13 +136,12 @@ class ControlledLoop(asyncio.SelectorEventLoop):
         self, executor: object, func: Callable[[*Ts], T], *args: *Ts
     ) -> asyncio.Future[T]:
         """Call ``func`` in one of this loop's threads, whichever ``executor`` is given."""
-        future: Future[T] = Future()
-        self._workers.submit(lambda: _complete(future, func, *args))
-        return asyncio.wrap_future(future, loop=self)
+        return asyncio.wrap_future(self._workers.submit(func, *args), loop=self)
 
     async def shutdown_default_executor(self, timeout: float | None = None) -> None:
         stopped: Future[None] = Future()
-        threading.Thread(target=_complete, args=(stopped, self._workers.stop), daemon=True).start()
+        job = (stopped, self._workers.shutdown)
+        threading.Thread(target=complete, args=job, daemon=True).start()
         await asyncio.wrap_future(stopped)
 
     def _make_self_pipe(self) -> None:
@@ -151,15 +150,6 @@ class ControlledLoop(asyncio.SelectorEventLoop):
         self._csock.setblocking(False)
         self._internal_fds = 1
         self._add_reader(self._ssock.fileno(), self._read_from_self)  # type: ignore[attr-defined]
-
-
-def _complete(future: "Future[Any]", function: Callable[..., Any], *arguments: Any) -> None:
-    """Call ``function`` and store its outcome in ``future``, unless that has been cancelled."""
-    if future.set_running_or_notify_cancel():
-        try:
-            future.set_result(function(*arguments))
-        except BaseException as error:  # raised again in the caller
-            future.set_exception(error)
 
 
 def _set_after(loop: ControlledLoop, iterations: int, done: threading.Event) -> None:

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 log = get_logger("kavka.config")
 
 START_SECONDS: Final = 60.0
+_WORKERS_MAX: Final = 8
 _DEFAULTS: Final = {"listeners": "PLAINTEXT://127.0.0.1:0"}
 
 
@@ -28,7 +29,8 @@ class EmbeddedBroker:
     """A broker in a background thread, listening on a free port of 127.0.0.1.
 
     It behaves like ``kavka serve``, but leaves the process's logging, signal handlers and garbage
-    collector alone. For fault injection and other test helpers, use :class:`kavka.testing.Kavka`.
+    collector alone. With :data:`kavka.testing.SETTINGS`, it rejects what Kafka rejects. For fault
+    injection and other test helpers, use :class:`kavka.testing.Kavka`.
 
     Args:
         settings: Broker settings, named as in ``server.properties``.
@@ -151,12 +153,14 @@ class EmbeddedBroker:
     def _run(self, config: "BrokerConfig") -> None:
         # Imported here so that importing this module stays cheap.
         from kavka.broker.world import World
+        from kavka.runtime.executor import DaemonExecutor
         from kavka.runtime.native_tasks import use_native_tasks
 
         world = observer.current.world_for(self, self._world or World())
         try:
             with asyncio.Runner(loop_factory=world.new_event_loop) as runner:
                 use_native_tasks(runner.get_loop())
+                runner.get_loop().set_default_executor(DaemonExecutor("kavka-worker", _WORKERS_MAX))
                 runner.run(self._serve(config, world))
         except BaseException as error:
             self._failure = error
