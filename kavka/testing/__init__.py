@@ -90,6 +90,10 @@ if "pytest" in sys.modules:
         pytest_terminal_summary,
     )
 
+    # pluggy reads the hooks' options without resolving imports, which a user can make lazy.
+    for _name in [each for each in globals() if each.startswith("pytest_")]:
+        getattr(sys.modules[__name__], _name)
+
     __all__ += [
         "kavka",
         "kavka_broker",
