@@ -1,4 +1,4 @@
-"""The schema registry of a test fixture, which keeps its schemas in memory.
+"""The schema registry of a test fixture, which keeps its schemas in memory or in its folder.
 
 The registry runs in its own thread and does not depend on the brokers. It therefore works on every
 operating system, and stays available during a simulated broker outage. It needs no credentials.
@@ -8,9 +8,12 @@ import asyncio
 import logging
 import socket
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Final, NamedTuple
+from contextlib import nullcontext
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kavka.broker.controlled_time import ControlledClock
 from kavka.config.limits import LISTEN_BACKLOG
@@ -23,6 +26,7 @@ if TYPE_CHECKING:
     from kavka.management.registry.store import MemoryStore
 
 _LOOPBACK: Final = "127.0.0.1"
+_SCHEMA_FILE: Final = ".kavka_test_schemas"
 
 
 class _Running(NamedTuple):
@@ -31,16 +35,24 @@ class _Running(NamedTuple):
     loop: asyncio.AbstractEventLoop
     store: "MemoryStore"
     stop: Callable[[], None]
+    respond: Callable[[str, str, bytes], Coroutine[Any, Any, tuple[int, bytes]]]
 
 
 class FixtureRegistry:
     """A schema registry that starts on first use. Its methods can be called from any thread."""
 
-    def __init__(self, settings: Mapping[str, str], cluster_id: str, also_at: str = "") -> None:
+    def __init__(
+        self,
+        settings: Mapping[str, str],
+        cluster_id: str,
+        also_at: str = "",
+        folder: str | None = None,
+    ) -> None:
         """Create the registry, and start it right away if ``settings`` specifies its address.
 
         ``also_at`` is an additional host name by which clients reach the fixture. If it is given
         and the registry has no fixed port, the registry listens on all network interfaces.
+        ``folder`` is the directory in which the schemas outlast the fixture.
         """
         address = settings.get(SCHEMA_REGISTRY_SETTING)
         host, port = split_address(address or f"{_LOOPBACK}:0")
@@ -48,7 +60,7 @@ class FixtureRegistry:
         self._host = "" if also_at and not self._port else host
         names = ("localhost", self._host, also_at, *settings.get("management.hosts", "").split(","))
         self._names = {each.strip().lower() for each in names} - {""}
-        self._settings = settings
+        self._file = None if folder is None else Path(folder, _SCHEMA_FILE)
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._running: _Running | None = None
@@ -64,6 +76,17 @@ class FixtureRegistry:
         with self._lock:
             return (self._running or self._before_outage or self._start()).url
 
+    def call(self, method: str, target: str, body: str) -> tuple[int, str]:
+        """Handle a request of the fixture itself, and return the response's status and body.
+
+        It uses no connection, so it also works during an outage.
+        """
+        with self._lock:
+            running = self._running or self._start(listens=self._before_outage is None)
+            request = running.respond(method, target, body.encode())
+            status, content = asyncio.run_coroutine_threadsafe(request, running.loop).result()
+        return status, content.decode()
+
     def begin_outage(self) -> None:
         """Close all connections and refuse new ones."""
         with self._lock:
@@ -75,6 +98,7 @@ class FixtureRegistry:
         """Serve the same schemas at the same address again. Does nothing without an outage."""
         with self._lock:
             if self._before_outage is not None:
+                self._stop()
                 self._start()
                 self._before_outage = None
 
@@ -87,16 +111,18 @@ class FixtureRegistry:
         with self._lock:
             if (running := self._running) is not None:
                 asyncio.run_coroutine_threadsafe(clear(running.store), running.loop).result()
+            elif self._file is not None:
+                self._file.unlink(missing_ok=True)
 
     def close(self) -> None:
         with self._lock:
             self._before_outage = None
             self._stop()
 
-    def _start(self) -> _Running:
+    def _start(self, *, listens: bool = True) -> _Running:
         started: Future[_Running] = Future()
         threading.Thread(
-            target=self._run, args=(started,), name="kavka-registry", daemon=True
+            target=self._run, args=(started, listens), name="kavka-registry", daemon=True
         ).start()
         self._running = started.result()
         return self._running
@@ -107,10 +133,10 @@ class FixtureRegistry:
             running.loop.call_soon_threadsafe(running.stop)
             running.thread.join()
 
-    def _run(self, started: "Future[_Running]") -> None:
+    def _run(self, started: "Future[_Running]", listens: bool) -> None:
         try:
             with (
-                self._listen() as listener,
+                self._listen() if listens else nullcontext() as listener,
                 asyncio.Runner(loop_factory=ControlledClock().new_event_loop) as runner,
             ):
                 use_native_tasks(runner.get_loop())
@@ -119,6 +145,12 @@ class FixtureRegistry:
             if started.done():
                 raise
             started.set_exception(error)
+
+    def _open_store(self) -> "MemoryStore":
+        from kavka.management.registry.store import MemoryStore
+        from kavka.testing.brokers.schema_file import SchemaFile
+
+        return MemoryStore() if self._file is None else SchemaFile(self._file)
 
     def _listen(self) -> socket.socket:
         from kavka.broker.server import StartupError
@@ -135,15 +167,14 @@ class FixtureRegistry:
         self._port = listener.getsockname()[1]  # to return to after an outage
         return listener
 
-    async def _serve(self, listener: socket.socket, started: "Future[_Running]") -> None:
+    async def _serve(self, listener: socket.socket | None, started: "Future[_Running]") -> None:
         import uvicorn.config
 
+        from kavka.management.registry.api import respond
         from kavka.management.registry.application import application
         from kavka.management.registry.calls import Caller
-        from kavka.management.registry.cors import Cors
         from kavka.management.registry.limits import MAX_CONNECTIONS
         from kavka.management.registry.service import Registry
-        from kavka.management.registry.store import MemoryStore
         from kavka.management.server import Server
 
         async def admit(request: object) -> Caller:
@@ -151,17 +182,16 @@ class FixtureRegistry:
 
         # The import may have called a test's mock of logging.getLogger.
         uvicorn.config.logger = logging.getLogger("uvicorn.error")
-        level = self._settings.get("schema.registry.compatibility.level")
-        store = self._before_outage.store if self._before_outage else MemoryStore(level)
+        store = self._before_outage.store if self._before_outage else self._open_store()
         stopping = asyncio.Event()
         registry = Registry(store, self._cluster_id)
-        served = application(registry, admit, self._names, Cors.of(self._settings.get))
-        server = Server(served, None, None, MAX_CONNECTIONS)
-        server.start([listener])
+        server = Server(application(registry, admit, self._names), None, None, MAX_CONNECTIONS)
+        server.start([] if listener is None else [listener])
         host = _LOOPBACK if self._host in ("", "0.0.0.0") else self._host
         address = format_address("::1" if host in ALL_INTERFACES else host, self._port)
         thread, loop = threading.current_thread(), asyncio.get_running_loop()
-        started.set_result(_Running(f"http://{address}", thread, loop, store, stopping.set))
+        call = partial(respond, registry, Caller())
+        started.set_result(_Running(f"http://{address}", thread, loop, store, stopping.set, call))
         await stopping.wait()
         server.abort()
         registry.parser.close()
