@@ -18,7 +18,12 @@ from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX, STORE_CHILDREN_MAX
 from kavka.config.option import ConfigError
 from kavka.config.topic import enables_encryption, validate
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.topics import TopicPartition, collision_name, require_topic_name
+from kavka.protocol.topics import (
+    INTERNAL_TOPICS,
+    TopicPartition,
+    collision_name,
+    require_topic_name,
+)
 from kavka.replication import znodes
 from kavka.replication.assignment import (
     CandidateBroker,
@@ -201,7 +206,8 @@ class TopicAdmin:
             )
         try:
             validate(topic.configs)
-            kafka_strict.check_topic(self._config, topic.configs)
+            if topic.name not in INTERNAL_TOPICS:  # their configs are the broker's own
+                kafka_strict.check_topic(self._config, topic.configs)
         except ConfigError as error:
             raise KafkaError(ErrorCode.INVALID_CONFIG, error.message) from None
         if missing_keys is not None and enables_encryption(topic.configs, {}):
