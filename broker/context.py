@@ -10,7 +10,7 @@ from kavka.broker.coordination.on_demand import OnDemandCoordinator
 from kavka.broker.fetch.repeats import RepeatedFetches
 from kavka.broker.fetch.sessions import FetchSessions
 from kavka.broker.fetch.waiting import WaitingFetches
-from kavka.broker.requests.apis import client_versions, features, has_topic_ids
+from kavka.broker.requests.apis import client_versions, features, has_topic_ids, served_versions
 from kavka.broker.requests.conversions import Conversions
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.dispatch import Dispatcher
@@ -216,7 +216,7 @@ class Broker:
         compatibility = config.get_str("compatibility")
         self.offered_versions = client_versions(config)  # API key -> (min, max)
         self.features = features(compatibility, self.transaction_verifier.can_add)  # KIP-584
-        self.dispatcher = Dispatcher(self, compatibility, has_topic_ids(config))
+        self.dispatcher = Dispatcher(self, served_versions(config), has_topic_ids(config))
 
     @property
     def config_describer(self) -> "ConfigDescriber":

@@ -20,9 +20,12 @@ from kavka.config.limits import LISTEN_BACKLOG
 from kavka.config.listeners import ALL_INTERFACES, SCHEMA_REGISTRY_SETTING
 from kavka.runtime import platform
 from kavka.runtime.addresses import format_address, split_address
+from kavka.runtime.http_client import USER_AGENT
 from kavka.runtime.native_tasks import use_native_tasks
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+
     from kavka.management.registry.store import MemoryStore
 
 _LOOPBACK: Final = "127.0.0.1"
@@ -61,10 +64,13 @@ class FixtureRegistry:
         names = ("localhost", self._host, also_at, *settings.get("management.hosts", "").split(","))
         self._names = {each.strip().lower() for each in names} - {""}
         self._file = None if folder is None else Path(folder, _SCHEMA_FILE)
+        self._settings = settings
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
         self._running: _Running | None = None
         self._before_outage: _Running | None = None
+        self.fails_request: Callable[[], bool] = lambda: False
+        """Asked about each request of an application, which chaos can fail."""
         if address:
             self.url()
 
@@ -150,7 +156,8 @@ class FixtureRegistry:
         from kavka.management.registry.store import MemoryStore
         from kavka.testing.brokers.schema_file import SchemaFile
 
-        return MemoryStore() if self._file is None else SchemaFile(self._file)
+        level = self._settings.get("schema.registry.compatibility.level")
+        return MemoryStore(level) if self._file is None else SchemaFile(self._file, level)
 
     def _listen(self) -> socket.socket:
         from kavka.broker.server import StartupError
@@ -170,14 +177,19 @@ class FixtureRegistry:
     async def _serve(self, listener: socket.socket | None, started: "Future[_Running]") -> None:
         import uvicorn.config
 
+        from kavka.management.problems import Problem
         from kavka.management.registry.api import respond
         from kavka.management.registry.application import application
         from kavka.management.registry.calls import Caller
+        from kavka.management.registry.cors import Cors
         from kavka.management.registry.limits import MAX_CONNECTIONS
         from kavka.management.registry.service import Registry
         from kavka.management.server import Server
 
-        async def admit(request: object) -> Caller:
+        async def admit(request: "Request") -> Caller:
+            is_ours = request.headers.get("user-agent") == USER_AGENT  # as from the kavka command
+            if not is_ours and self.fails_request():
+                raise Problem(503, "UNAVAILABLE", "Service Unavailable (chaos: registry-outage)")
             return Caller()
 
         # The import may have called a test's mock of logging.getLogger.
@@ -185,7 +197,8 @@ class FixtureRegistry:
         store = self._before_outage.store if self._before_outage else self._open_store()
         stopping = asyncio.Event()
         registry = Registry(store, self._cluster_id)
-        server = Server(application(registry, admit, self._names), None, None, MAX_CONNECTIONS)
+        served = application(registry, admit, self._names, Cors.of(self._settings.get))
+        server = Server(served, None, None, MAX_CONNECTIONS)
         server.start([] if listener is None else [listener])
         host = _LOOPBACK if self._host in ("", "0.0.0.0") else self._host
         address = format_address("::1" if host in ALL_INTERFACES else host, self._port)

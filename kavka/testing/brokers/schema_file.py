@@ -19,9 +19,9 @@ class SchemaFile(MemoryStore):
     event loop, which keeps them in order.
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, default_level: str | None) -> None:
         """Load the file, if it exists. Raises StartupError."""
-        super().__init__()
+        super().__init__(default_level)
         self._path = path
         self._latest: dict[str, str] = {}  # the values by key, oldest first
         try:

@@ -109,6 +109,11 @@ def _schema_registry(k: BrokerFixture) -> _Json:
     return {"url": k.schema_registry_url}
 
 
+def _call_registry(k: BrokerFixture, method: str, target: str, body: str = "") -> _Json:
+    status, text = k.control.call_registry(method, target, body)
+    return {"status": status, "body": text}
+
+
 def _begin_registry_outage(k: BrokerFixture) -> None:
     k.control.begin_registry_outage()
 
@@ -332,6 +337,7 @@ _OF_ANY_FIXTURE: Final[Mapping[str, Callable[..., object]]] = {
     "GET /records/{topic}": _records,
     "POST /schemas/{subject}": _register_schema,
     "POST /schema-registry": _schema_registry,
+    "POST /schema-registry/call": _call_registry,
     "POST /schema-registry/outage": _begin_registry_outage,
     "DELETE /schema-registry/outage": _end_registry_outage,
     "GET /groups/{group}": _group,

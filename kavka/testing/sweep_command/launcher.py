@@ -3,8 +3,8 @@
 import re
 import threading
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 from uuid import uuid4
@@ -79,7 +79,7 @@ class Launcher(NamedTuple):
         with Kavka(self.settings) as broker:
             chaos = _Chaos(broker.control, conditions.selection)
             chaos.start()
-            with closing(ControlServer(broker.control, chaos.reset)) as server:
+            with closing(ControlServer(broker, chaos.between_tests)) as server:
                 addresses = {"bootstrap_servers": broker.bootstrap_servers, "control": server.url}
                 if self.settings.get(SCHEMA_REGISTRY_SETTING):
                     addresses["schema_registry_url"] = broker.schema_registry_url
@@ -142,9 +142,10 @@ class _Chaos:
             # A run's name is all that repeats it, so the seed is left out.
             self.report = as_text(self._control.report() | {"chaos": self._control.chaos().events})
 
-    def reset(self) -> None:
+    @contextmanager
+    def between_tests(self) -> Iterator[None]:
         self.observe()
-        self._control.reset()
+        yield
         self.start()
 
     def subjects(self) -> int:

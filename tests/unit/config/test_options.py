@@ -130,6 +130,7 @@ LATER_OR_OWN = {
     "log.level",
     "log.validate.all.batches",
     "kafka.defaults",
+    "kafka.strict",
     "producer.id.expiration.check.interval.ms",
     "producer.id.expiration.ms",
     "profile",
