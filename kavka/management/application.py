@@ -11,7 +11,10 @@ that user's behalf. An unauthenticated request gets a redirect to the login page
 API.
 """
 
-from typing import TYPE_CHECKING, Final
+import re
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import quote
 
 import msgspec
@@ -33,6 +36,7 @@ from kavka.management.http.routes import Call, Route, address_of, routes_in
 from kavka.management.http.signature import DRY_RUN, arguments
 from kavka.management.http.state import AppState
 from kavka.management.http.streams import guard
+from kavka.management.http.submissions import fingerprint
 from kavka.management.problems import Problem, problem_of, problem_response
 from kavka.management.web.page import problem_page
 from kavka.runtime.loggers import get_logger
@@ -115,10 +119,14 @@ class _PathRoute(Path):
 
     siblings: list[str]
     """Methods of all routes with this path."""
+    is_page: bool
 
     async def handle(self, scope: "Scope", receive: "Receive", send: "Send") -> None:
         if scope["method"] in (self.methods or ()):
             await self.app(scope, receive, send)
+            return
+        if scope["method"] == "GET" and self.is_page:
+            await RedirectResponse(_page_of_form(scope["path"]), 303)(scope, receive, send)
             return
         allowed = ", ".join(self.siblings)
         problem = Problem(
@@ -128,6 +136,14 @@ class _PathRoute(Path):
             allow=allowed,
         )
         await problem_response(problem)(scope, receive, send)
+
+
+def _page_of_form(path: str) -> str:
+    """Return the page above a path that only accepts a form, such as ``/topics/orders/purge``.
+
+    A browser requests such a path when its user reloads a preview, or has had to log in.
+    """
+    return re.sub(r"[/:][a-z]+$", "", path) or "/"
 
 
 def _not_found(app: AppState) -> "ASGIApp":
@@ -178,7 +194,14 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
                 await _require_login(app, request)
             kwargs = await arguments(call, route.signature)
             audit.is_dry_run = kwargs.get(DRY_RUN, False)
-            result = await route.handler(call, **kwargs)
+            submit = partial(route.handler, call, **kwargs)
+            result: object
+            if call.is_page and route.method == "POST":
+                result, is_repeat = await _submit_once(call, route, submit, audit)
+                if is_repeat:
+                    return result
+            else:
+                result = await submit()
         except ClientDisconnect:
             return Response(status_code=400)  # the client will never read it
         except Exception as error:
@@ -210,7 +233,18 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
             response.headers["kavka-dry-run"] = "true"
         return guard(response, lambda: _require_login(app, request)) if call.session else response
 
-    return _PathRoute(path, endpoint, methods=[route.method])
+    bound = _PathRoute(path, endpoint, methods=[route.method])
+    bound.is_page = not api
+    return bound
+
+
+async def _submit_once(
+    call: Call, route: Route, submit: Callable[[], Awaitable[Any]], audit: RequestAudit
+) -> tuple[Response, bool]:
+    """Run a form's handler, unless the request is a repeat. Also return whether it is one."""
+    # Logging in or out changes the session between the two clicks.
+    key = await fingerprint(call.request, call.session if route.needs_login else "")
+    return await call.app.submissions.once(key, submit, lambda: audit.problem is not None)
 
 
 async def _authenticate(app: AppState, request: Request, *, needs_login: bool) -> Call | None:
@@ -262,7 +296,8 @@ def _json(result: object) -> Response:
 
 def _login_redirect(request: Request) -> Response:
     target = request.url.path + (f"?{request.url.query}" if request.url.query else "")
-    return RedirectResponse(f"/login?next={quote(target, safe='')}", 303)
+    unsaved = "&unsaved=true" if request.method == "POST" else ""
+    return RedirectResponse(f"/login?next={quote(target, safe='')}{unsaved}", 303)
 
 
 def _plain_error(problem: Problem) -> Response:

@@ -91,8 +91,8 @@ def test_users(broker: BrokerProcess, admin: UserSession, chosen: str) -> None:
     submit(admin, "Save", password=f"New-{PASSWORD}")
     assert can_log_in(chosen, f"New-{PASSWORD}") and can_log_in(other, PASSWORD)
 
-    click(admin, in_row("Remove password"))
-    submit(admin, "Remove password")
+    click(admin, in_row("Remove user"))
+    submit(admin, "Remove user")
     names = listed(admin, "/users", "name")
     assert other in names and chosen not in names
 

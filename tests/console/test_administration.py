@@ -16,6 +16,7 @@ from tests.console.conftest import ANYWHERE
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, running_broker, wait_for
 from tests.support.browser import Browser
+from tests.support.console_forms import open_form
 from tests.support.console_pages import submit
 from tests.support.wire import WireClient
 
@@ -117,11 +118,10 @@ def test_a_rule_is_marked_as_a_performance_limit(browser: Browser) -> None:
 
     assert (rules()["cpu-core-load"], rules()["broker-down"]) == (True, False)
     badges = browser.get("/alarms/rules").text.count("performance limit")
-    fields = {"name": "n", "figure": "current_topics", "comparison": ">", "threshold": "1e9"}
-    saved = submit(
-        browser, "/alarms/rule", id="limit", period=1, periods=1, near_limit="true", **fields
-    )
-    assert (rules()["limit"], saved.text.count("performance limit")) == (True, badges + 1)
+    fields = {"name": "n", "figure": "current_topics", "comparison": ">", "threshold": 1e9}
+    assert browser.send("PUT", "/api/v1/alarm-rules/limit", fields).status == 204
+    saved = open_form(browser, "/alarms/rule?id=limit").submit(near_limit="true")
+    assert (rules()["limit"], saved.count("performance limit")) == (True, badges + 1)
     assert browser.request("DELETE", "/api/v1/alarm-rules/limit").status == 204
 
 

@@ -136,6 +136,6 @@ def test_the_forecast_ends_at_the_threshold() -> None:
 
 def test_the_calculator_takes_its_inputs_from_the_query_string(browser: Browser) -> None:
     assert "437 GB" in browser.get("/capacity?gb=100&replicas=3&brokers=3").text
-    assert "Expected" in browser.get("/capacity?gb=-1").text
+    assert "Message data (GB): Enter a number" in browser.get("/capacity?gb=-1").text
     response = browser.get(f"{API}/sizing")
     assert (response.status, response.json["error"]["field"]) == (400, "gb")

@@ -78,12 +78,13 @@ def test_secrets_are_sent_but_never_shown(browser: Browser, hook: HTTPServer) ->
     page, path = "/alarms/channels?id=secret", "/api/v1/channels/secret"
     form = {"id": "secret", "name": "n", "kind": "webhook", "url": hook.url, "format": "pagerduty"}
     typed = "Authorization: Bearer s3cret\r\n\r\ncontent-type : text/json\r\n"
+    assert browser.send("PUT", path, {"name": "n", "target": {"kind": "log"}}).status == 204
     assert "Changes saved" in submit(browser, page, **form, headers=typed, routing_key="k3y").text
     shown, listed = browser.get(page).text, browser.get("/api/v1/channels")
     assert not re.search("s3cret|k3y", shown + listed.text + browser.get("/api/v1/audit").text)
 
     masked = re.search(r'name="headers"[^>]*>([^<]*)', shown)[1]
-    assert "Changes saved" in submit(browser, page, **form, headers=masked).text
+    assert "Changes saved" in submit(browser, page, **form, headers=masked, days="1").text
     channel = listed.json["channels"]["secret"]
     assert browser.send("PUT", path, channel).status == 204
     assert browser.request("POST", f"{path}:test").status == 204
@@ -138,6 +139,7 @@ def test_a_malformed_address_is_a_delivery_error(sender: str, recipient: str) ->
 def test_a_chat_url_is_never_shown_and_need_not_be_retyped(browser, broker, format: str) -> None:
     page, path = "/alarms/channels?id=chat", "/api/v1/channels/chat"
     form = {"id": "chat", "name": "n", "kind": "webhook", "format": format}
+    assert browser.send("PUT", path, {"name": "n", "target": {"kind": "log"}}).status == 204
     with running_hook() as hook:
         assert "Changes saved" in submit(browser, page, **form, url=f"{hook.url}/s3cret").text
         channel = browser.get("/api/v1/channels").json["channels"]["chat"]

@@ -186,7 +186,7 @@ def test_a_dry_run_fails_as_the_request_would(closed_broker) -> None:
     fill(closed_broker, "dry.kept", 1)
     commit(closed_broker, "dry.idle", ("dry.kept", 0, 1))
     admin, viewer = log_in(closed_broker, secured.ADMIN), Browser(closed_broker.console)
-    submit(admin, "/access/users", do="save-user", user="vera", password=PASSWORD, role="viewer")
+    submit(admin, "/access/users", do="add-user", user="vera", password=PASSWORD, role="viewer")
     submit(viewer, "/login", name="vera", password=PASSWORD)
     kept = {"topics": ["dry.kept"]}
     consumer = Consumer({"bootstrap.servers": closed_broker.bootstrap, "group.id": "dry.busy"})

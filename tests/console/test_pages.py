@@ -255,7 +255,6 @@ def test_bidi_controls_and_binary_values_are_shown_escaped(
 
 def test_actions_that_interrupt_clients_require_confirmation(browser: Browser) -> None:
     for path, fields in (
-        ("/access/users", {"do": "delete-user", "user": "bob"}),
         ("/instances", {"do": "freeze", "instance": "shop"}),
         ("/instances/shop", {"do": "restart"}),
     ):

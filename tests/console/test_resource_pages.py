@@ -82,7 +82,7 @@ def test_a_user_with_the_viewer_role_cannot_purge(closed_broker) -> None:
     fill(closed_broker, "guarded", 2)
     admin = log_in(closed_broker, secured.ADMIN)
     page, password = "/access/users", "Gooseberry-7"
-    submit(admin, page, do="save-user", user="erin", password=password, role="viewer")
+    submit(admin, page, do="add-user", user="erin", password=password, role="viewer")
     assert cells(admin.get(f"{page}?filter=erin"))[:3] == ["erin", "viewer", "6"]
     viewer = Browser(closed_broker.console)
     submit(viewer, "/login", name="erin", password=password)
@@ -90,9 +90,9 @@ def test_a_user_with_the_viewer_role_cannot_purge(closed_broker) -> None:
     assert message_count(admin, "guarded") == 2
     submit(admin, page, do="role", user="erin", role="none")
     assert cells(admin.get(f"{page}?filter=erin"))[:3] == ["erin", "no role", "0"]
-    submit(admin, page, do="save-user", user="ANONYMOUS", password=password)
+    submit(admin, page, do="add-user", user="ANONYMOUS", password=password, sure="yes")
     assert "super user" in cells(admin.get(f"{page}?filter=ANONYMOUS"))
-    submit(admin, page, do="delete-user", user="ANONYMOUS", sure="yes")
+    submit(admin, page, do="delete-user", user="ANONYMOUS", sure="yes", last_super_user="true")
     submit(admin, page, do="delete-user", user="erin", sure="yes")
     assert cells(admin.get(f"{page}?filter=erin")) == []
 

@@ -14,6 +14,7 @@ from tests.instances.conftest import created, finish
 from tests.support.broker_process import free_port, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import INSTANCES, results
+from tests.support.console_forms import open_form
 from tests.support.console_pages import submit
 
 
@@ -75,6 +76,18 @@ def test_a_changed_capacity_policy_leads_to_its_task(browser: Browser, instance:
     assert tasks_of(browser, "orders")[0] == ("configure", "success")
     assert browser.get(f"{INSTANCES}/orders").json["retention_policy"] == other
     assert (instance.path / "broker-1.pid").read_text() == pid
+
+
+def test_a_stale_page_keeps_the_newer_policy(browser: Browser, instance: Folder) -> None:
+    path = f"{INSTANCES}/orders"
+    form = open_form(browser, "/instances/orders", "settings")
+    (other,) = {"produce_reject", "time_base"} - {form.fields["retention_policy"]}
+    assert browser.send("PATCH", path, {"retention_policy": other}).status == 200
+    finish(instance)
+    form.submit(description="Orders\nand refunds")
+    finish(instance)
+    saved = browser.get(path).json
+    assert (saved["retention_policy"], saved["description"]) == (other, "Orders\nand refunds")
 
 
 def test_row_and_batch_actions_are_audited_alike(browser: Browser, lines) -> None:

@@ -55,7 +55,8 @@ async def _describe(
     return await listening.describe_listeners(call.app.brokers, ids, source)
 
 
-async def _listener(call: Call, name: str) -> Listener:
+async def find_listener(call: Call, name: str) -> Listener:
+    """Return a listener. Raises KafkaError if it does not exist."""
     descriptions, _ = await _describe(call)
     for each in listening.merge_listeners(descriptions):
         if each.name == name:
@@ -113,10 +114,18 @@ async def save_sources(
     call: Call, listener: str, body: SourceRuleUpdate, *, dry_run: bool = False
 ) -> None:
     """Set the source addresses that a listener allows and denies. Applies to new connections."""
-    await _listener(call, listener)
+    await find_listener(call, listener)
+    await change_sources(call, listener, {ALLOW: body.allow, DENY: body.deny}, dry_run=dry_run)
+
+
+async def change_sources(
+    call: Call, listener: str, lists: dict[str, list[str] | None], *, dry_run: bool = False
+) -> None:
+    """Set a listener's allow list, its deny list, or both. ``lists`` is by the setting's name."""
     prefix = f"listener.name.{listener.lower()}."
-    values = {f"{prefix}{ALLOW}": body.allow, f"{prefix}{DENY}": body.deny}
-    joined = {name: None if each is None else ",".join(each) for name, each in values.items()}
+    joined = {
+        prefix + name: None if each is None else ",".join(each) for name, each in lists.items()
+    }
     await _change_all(call, joined, dry_run=dry_run)
 
 
@@ -163,7 +172,7 @@ async def save_users(
     The list also applies to brokers that are down or join later. Other listeners are not affected:
     the task's parameter ``warning`` names those that admit further users.
     """
-    await _listener(call, listener)
+    await find_listener(call, listener)
     await require_role(call, "admin")
     await wait_for_settings_tasks(call)
     brokers = (await describe_cluster(call.cluster)).brokers
@@ -349,7 +358,7 @@ async def probe(call: Call, listener: str, *, dry_run: bool = False) -> Probes:
     """Test each advertised address of a listener from the console's host."""
     del dry_run  # this request never changes anything
     await require_role(call, "operator")
-    return Probes(await probe_addresses(call.app.brokers, await _listener(call, listener)))
+    return Probes(await probe_addresses(call.app.brokers, await find_listener(call, listener)))
 
 
 # -- clients --------------------------------------------------------------------------------
@@ -397,7 +406,7 @@ async def clients(call: Call, listener: str, query: ClientQuery) -> ClientFiles:
     from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 
     await require_role(call, "viewer")
-    described = await _listener(call, listener)
+    described = await find_listener(call, listener)
     first, *others = [
         Endpoint(described.name, described.protocol, each.host, each.port)
         for each in described.addresses

@@ -19,6 +19,7 @@ The module and function names of an API handler form its OpenAPI operation ID, w
 """
 
 import asyncio
+import secrets
 from collections.abc import Callable, Mapping
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -194,13 +195,17 @@ class Call:
         return parts
 
     def _check_form(self, token: str) -> None:
-        if not self.app.is_form_token(self.session, token):
+        if not self.app.is_form_token(self.session, token.partition(".")[0]):
             raise Problem(403, "FORM_EXPIRED", tr("This form has expired. Reload the page"))
 
     @property
     def form_token(self) -> str:
-        """CSRF token that every form sends in the hidden field ``form_token``."""
-        return self.app.form_token(self.session)
+        """A new value for the hidden field ``form_token``, which every form sends.
+
+        It consists of the CSRF token, a dot, and a random part that tells a new submission from a
+        repeated one (see :mod:`kavka.management.http.submissions`).
+        """
+        return f"{self.app.form_token(self.session)}.{secrets.token_hex(8)}"
 
     def _content_type(self) -> str:
         return self._request.headers.get("content-type", "").partition(";")[0].strip().lower()

@@ -111,7 +111,10 @@ async def arguments(call: Inputs, signature: Signature) -> dict[str, Any]:
         # A form is posted to the URL of its page, which may have any of that page's parameters.
         refuse_dry_run(call.request.query_params)
     if signature.query is not None:
-        kwargs[QUERY] = _parse_query(call.request.query_params, signature.query)
+        parameters = dict(call.request.query_params)
+        if call.is_page and "filter" in parameters:  # typed text, of which any part may match
+            parameters["filter"] = parameters["filter"].strip()
+        kwargs[QUERY] = _parse_query(parameters, signature.query)
     return kwargs
 
 

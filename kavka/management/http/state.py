@@ -8,6 +8,7 @@ from kavka.management.credentials import CredentialChecker
 from kavka.management.forwarding import BrokerPool, cluster_for
 from kavka.management.http.logins import LoginManager
 from kavka.management.http.passwords import PasswordChecker
+from kavka.management.http.submissions import Submissions
 from kavka.management.http.token_watch import TokenWatch
 from kavka.management.startup import LocalBroker
 from kavka.runtime.addresses import is_loopback, split_address
@@ -51,6 +52,7 @@ class AppState:
             self.brokers, params.config, self.credentials, params.startup_token
         )
         self.token_watch = TokenWatch(self.brokers, self.logins)
+        self.submissions = Submissions()
         self.cookie = f"kavka-{params.cluster_id}"
         """The name of the session cookie.
 

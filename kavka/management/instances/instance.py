@@ -251,9 +251,13 @@ _RULES: Final = {
 
 def validation_message(error: msgspec.ValidationError) -> str:
     """Return a message for the user that explains a validation error."""
-    message, _, path = str(error).partition(" - at `$.")
-    field = next((each for each in _RULES if re.match(rf"{each}\b", path)), None)
-    return message if field is None else _RULES[field]
+    return rule_of(error) or str(error).partition(" - at `$.")[0]
+
+
+def rule_of(error: msgspec.ValidationError) -> str | None:
+    """Return the rule of the instance's field that is invalid, if that field has one."""
+    path = str(error).partition(" - at `$.")[2]
+    return next((rule for field, rule in _RULES.items() if re.match(rf"{field}\b", path)), None)
 
 
 class _Texts(msgspec.Struct):

@@ -7,15 +7,17 @@ import msgspec
 from starlette.responses import Response
 
 from kavka.client.admin.acl_presets import wildcard_hint
-from kavka.client.admin.acls import CLUSTER, OPERATIONS, SUPPORTED, Acl, AclFilter
+from kavka.client.admin.acls import CLUSTER, OPERATIONS, SUPPORTED, Acl, AclFilter, list_acls
 from kavka.management.api import access
 from kavka.management.api.models import ListQuery
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
-from kavka.management.web.access import attempt, encode, super_users, unknown_action
+from kavka.management.web.access import attempt, encode, unknown_action
+from kavka.management.web.acl_effects import describe, is_open_by_default, opening_warning
 from kavka.management.web.forms import chosen_name
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
+from kavka.management.web.user_accounts import super_users
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.texts import tr
 
@@ -111,18 +113,21 @@ async def _change(call: Call, back: str, own_principal: str = "") -> Response:
         case "add-rule":
             acl = _acl(fields)
             if (hint := wildcard_hint(acl)) and (
-                confirmation := await confirmation_page(call, tr("Add ACL"), [_describe(acl)], hint)
+                confirmation := await confirmation_page(call, tr("Add ACL"), [describe(acl)], hint)
             ):
                 return confirmation
             await access.add_acls(call, access.AclList([acl]))
         case "delete-rule":
             found = msgspec.json.decode(fields.get("rule", ""), type=Acl | list[Acl])
             rules = found if isinstance(found, list) else [found]
-            effect = tr(
+            effect: str = tr(
                 "The ACL will be removed immediately. This also affects clients that are "
                 "already connected."
             )
-            names = [_describe(each) for each in rules]
+            if is_open_by_default(call):
+                present = set(await list_acls(call.cluster))
+                effect = opening_warning(call, present, present.difference(rules)) or effect
+            names = [describe(each) for each in rules]
             if confirmation := await confirmation_page(call, tr("Remove"), names, effect):
                 return confirmation
             await access.remove_acls(call, access.AclFilters([AclFilter.of(e) for e in rules]))
@@ -131,10 +136,6 @@ async def _change(call: Call, back: str, own_principal: str = "") -> Response:
         case _:
             raise unknown_action()
     return redirect(back, "changed")
-
-
-def _describe(acl: Acl) -> str:
-    return " ".join(msgspec.structs.astuple(acl))
 
 
 async def _add_preset(call: Call, fields: Mapping[str, str], back: str) -> Response:

@@ -4,11 +4,13 @@ import glob
 import re
 import secrets
 from collections.abc import Iterable, Mapping
+from fnmatch import fnmatchcase
 from typing import Any, Final, NamedTuple
 
 import msgspec
 from starlette.responses import Response
 
+from kavka.client.admin.groups import list_groups
 from kavka.management.alarms.channels import LEVELS, Channel, Log, Mail, Webhook
 from kavka.management.alarms.evaluation import Alarm
 from kavka.management.alarms.facts import ALARM_METRICS
@@ -43,6 +45,7 @@ from kavka.management.api.alarms import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
+from kavka.management.web.edits import deleted, editable, input_text, merge
 from kavka.management.web.forms import ungrouped
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import plain, tr
@@ -53,6 +56,13 @@ LABELS: Final = ("broker", "topic", "partition", "group")
 _STORED: Final = "********"  # placeholder that the form shows for a secret URL or header value
 _NUMBERS: Final = ("threshold", "period", "periods")
 _TEXTS: Final = ("name", "figure", "statistic", "comparison", "level", "description", "advice")
+_RULE_SWITCHES: Final = ("enabled", "near_limit")
+_CHANNEL_SWITCHES: Final = ("on_raise", "on_clear", "enabled")
+_BLANK_TARGET: Final = {
+    "kind": "", "url": "", "format": "kavka", "routing_key": "", "headers": "", "server": "",
+    "security": "starttls", "user": "", "password": "", "sender": "", "recipients": "",
+}  # fmt: skip
+"""The fields of a channel's target, with the values that they have if the target lacks them."""
 
 
 class AlarmLine(NamedTuple):
@@ -126,13 +136,19 @@ async def show_rule(call: Call) -> Response:
         rule = (await rules(call)).rules.get(name)
         if rule is None:
             raise Problem(404, "RESOURCE_NOT_FOUND", tr("Rule not found"))
-        values = msgspec.to_builtins(rule, enc_hook=plain) | rule.where
+        values = editable(_rule_inputs(rule))
     else:
         metric = call.query.get("figure", "broker_disk_usage")
         title = title_of(metric) if metric in ALARM_METRICS else ""
-        values = {"figure": metric, "name": title, "enabled": True}
+        values = {"figure": metric, "name": title, "enabled": "true"}
         values |= {each: glob.escape(call.query[each]) for each in LABELS if call.query.get(each)}
     return _rule_form(call, name, values)
+
+
+def _rule_inputs(rule: Rule) -> dict[str, str]:
+    values = msgspec.to_builtins(rule, enc_hook=plain)
+    inputs = {name: input_text(values[name]) for name in (*_TEXTS, *_NUMBERS, *_RULE_SWITCHES)}
+    return inputs | {name: rule.where.get(name, "") for name in LABELS}
 
 
 def _rule_form(call: Call, name: str, values: dict[str, Any], error: str = "") -> Response:
@@ -158,10 +174,34 @@ async def change_rule(call: Call) -> Response:
                 return confirmation
             await delete_rule(call, name)
             return redirect("/alarms/rules", "deleted")
-        await save_rule(call, name or secrets.token_hex(4), _parse_rule(fields))
+        note = await _save_rule(call, name, fields)
     except Exception as failure:
         return _rule_form(call, name, dict(fields), form_error(failure))
-    return redirect("/alarms/rules", "changed")
+    return redirect("/alarms/rules", note)
+
+
+async def _save_rule(call: Call, name: str, fields: dict[str, str]) -> str:
+    """Create a rule, or save the user's changes to the rule ``name``. Return the note to show."""
+    changed = set(fields)
+    if name:
+        current = (await rules(call)).rules.get(name)
+        if current is None:
+            raise deleted()
+        fields, changed = merge(fields, _rule_inputs(current), ("figure", "threshold"))
+        if not changed:
+            return "unchanged"
+    typed = {each: await _filter(call, each, fields[each]) for each in changed.intersection(LABELS)}
+    await save_rule(call, name or secrets.token_hex(4), _parse_rule(fields | typed))
+    return "changed"
+
+
+async def _filter(call: Call, dimension: str, text: str) -> str:
+    """Return a typed filter without the spaces around it, unless they match an existing group."""
+    if dimension == "group" and text != text.strip():
+        groups = await list_groups(call.cluster, errors={})
+        if any(fnmatchcase(each.name, text) for each in groups):
+            return text
+    return text.strip()
 
 
 def _parse_rule(fields: dict[str, str]) -> NewRule:
@@ -175,7 +215,7 @@ def _parse_rule(fields: dict[str, str]) -> NewRule:
                 400, "INVALID_REQUEST", tr("%(value)s is not a number", value=repr(text)), each
             ) from None
     values["where"] = {each: fields[each] for each in LABELS if fields.get(each)}
-    values |= {each: each in fields for each in ("enabled", "near_limit")}
+    values |= {each: bool(fields.get(each)) for each in _RULE_SWITCHES}
     return msgspec.convert(values, NewRule)
 
 
@@ -195,8 +235,10 @@ async def _render_channels(
     by_id = listed.channels
     if fields is None:
         fields = {"on_raise": True, "on_clear": True, "enabled": True}
+        if name and name not in by_id and not error:
+            raise Problem(404, "RESOURCE_NOT_FOUND", tr("Channel not found"))
         if name in by_id:
-            fields = _as_fields(by_id[name])
+            fields = editable(_channel_inputs(by_id[name]))
     return page(
         call, "channels", channels=by_id, id=name, values=fields, error=error, levels=LEVELS,
         place=_destination, results=listed.last_results, heartbeat=await show_heartbeat(call),
@@ -215,7 +257,7 @@ def _destination(channel: Channel) -> str:
     return ""
 
 
-def _as_fields(channel: Channel) -> dict[str, Any]:
+def _channel_inputs(channel: Channel) -> dict[str, str]:
     values: dict[str, Any] = msgspec.to_builtins(channel)
     target: dict[str, Any] = values.pop("target")
     target["recipients"] = ", ".join(target.get("recipients", ()))
@@ -223,7 +265,7 @@ def _as_fields(channel: Channel) -> dict[str, Any]:
     if target["kind"] == "webhook":
         target["url"] = target["url"] or _STORED
     values["days"] = ", ".join(map(str, values["days"]))
-    return values | target
+    return _BLANK_TARGET | {name: input_text(value) for name, value in (values | target).items()}
 
 
 @post("/alarms/channels")
@@ -258,11 +300,25 @@ async def change_channels(call: Call) -> Response:
             case "test":
                 await try_channel(call, name)
                 return redirect("/alarms/channels", "sent")
-        await save_channel(call, name or secrets.token_hex(4), _parse_channel(fields))
+        note = await _save_channel(call, name, fields)
     except Exception as failure:
         submitted = None if fields.get("do") in ("test", "heartbeat") else dict(fields)
         return await _render_channels(call, name, submitted, form_error(failure))
-    return redirect("/alarms/channels", "changed")
+    return redirect("/alarms/channels", note)
+
+
+async def _save_channel(call: Call, name: str, fields: dict[str, str]) -> str:
+    """Create a channel, or save the user's changes to ``name``. Return the note to show."""
+    if name:
+        current = (await channels(call)).channels.get(name)
+        if current is None:
+            raise deleted()
+        # A secret that was typed for one destination must not go to another.
+        fields, changed = merge(fields, _channel_inputs(current), _BLANK_TARGET)
+        if not changed:
+            return "unchanged"
+    await save_channel(call, name or secrets.token_hex(4), _parse_channel(fields))
+    return "changed"
 
 
 def _parse_channel(fields: dict[str, str]) -> NewChannel:
@@ -275,10 +331,11 @@ def _parse_channel(fields: dict[str, str]) -> NewChannel:
     elif target["kind"] == "mail":
         target |= {
             name: inputs[name]
-            for name in ("server", "sender", "security", "user", "password")
+            for name in ("server", "sender", "security", "user")
             if name in inputs
         }
-        target["recipients"] = re.split(r"[\s,;]+", inputs.get("recipients", ""))
+        target["password"] = fields.get("password") or None
+        target["recipients"] = re.findall(r"[^\s,;]+", inputs.get("recipients", ""))
     values = {
         "name": inputs.get("name", ""),
         "target": target,
@@ -286,7 +343,7 @@ def _parse_channel(fields: dict[str, str]) -> NewChannel:
         "hours": inputs.get("hours", "").replace(" ", ""),
         "remind_hours": inputs.get("remind_hours", 0),
         "days": re.findall(r"[^\s,;]+", inputs.get("days", "")),
-        **{each: each in fields for each in ("on_raise", "on_clear", "enabled")},
+        **{each: bool(fields.get(each)) for each in _CHANNEL_SWITCHES},
     }
     return msgspec.convert(values, NewChannel, strict=False)
 

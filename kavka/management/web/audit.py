@@ -19,7 +19,8 @@ async def show(call: Call) -> Response:
     """Show the audit entries that match the search form."""
     await require_role(call, "admin")
     query = {
-        name: call.query.get(name, "") for name in ("from", "to", "user", "result", "contains")
+        name: call.query.get(name, "").strip()
+        for name in ("from", "to", "user", "result", "contains")
     }
     result, error, download_query = AuditEntries([], None, {}), "", {}
     try:

@@ -8,10 +8,11 @@ from starlette.responses import Response
 from kavka.client.admin.capacity import POLICY, THRESHOLD
 from kavka.client.admin.sizing import Size, StorageRequirement
 from kavka.config.option import ConfigError
-from kavka.management.api.capacity import capacity, sizing
+from kavka.management.api.capacity import Capacity, capacity, sizing
 from kavka.management.api.tasks import SettingRequest, change_setting
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
+from kavka.management.web.edits import editable, input_text, merge
 from kavka.management.web.forms import converted
 from kavka.management.web.page import form_error, page, redirect
 from kavka.runtime.texts import tr
@@ -45,19 +46,28 @@ async def _render(
     call: Call, error: str = "", inputs: dict[str, str] | None = None, size: Size | None = None
 ) -> Response:
     result = await capacity(call)
-    known = next((each for each in result.brokers if each.policy is not None), None)
+    values = editable(_inputs(result))
     return page(
         call,
         "capacity",
         found=result,
         now_ms=time.time() * 1000,
-        policy=known and known.policy,
-        threshold=known and known.threshold_percent,
+        policy=values["policy"],
+        threshold=values["threshold"],
+        shown=values["shown"],
         policies=_POLICIES,
         given=inputs or {},
         size=size,
         error=error,
     )
+
+
+def _inputs(found: Capacity) -> dict[str, str]:
+    known = next((each for each in found.brokers if each.policy is not None), None)
+    return {
+        "policy": input_text(known and known.policy),
+        "threshold": input_text(known and known.threshold_percent),
+    }
 
 
 @post("/capacity")
@@ -66,17 +76,15 @@ async def submit(call: Call) -> Response:
 
     Each setting that the user changed is applied by its own background task.
     """
-    fields = await call.form()
+    submitted = await call.form()
     try:
-        before = next((e for e in (await capacity(call)).brokers if e.policy is not None), None)
-        for name, value, old in (
-            (POLICY, fields.get("policy", ""), before and before.policy),
-            (THRESHOLD, fields.get("threshold", "").strip(), before and before.threshold_percent),
-        ):
-            if value != str(old):
-                await change_setting(call, SettingRequest(name, value, "allow_loss" in fields))
+        fields, changed = merge(submitted, _inputs(await capacity(call)))
+        for field, setting in (("policy", POLICY), ("threshold", THRESHOLD)):
+            if field in changed:
+                request = SettingRequest(setting, fields[field].strip(), "allow_loss" in fields)
+                await change_setting(call, request)
     except ConfigError as failure:
         return await _render(call, failure.message)
     except Exception as failure:
         return await _render(call, form_error(failure))
-    return redirect("/tasks", "task")
+    return redirect("/tasks", "task") if changed else redirect("/capacity", "unchanged")

@@ -8,6 +8,7 @@ from starlette.responses import Response
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.dead_letters import dead_letter_warning
 from kavka.client.admin.groups import (
+    DEAD,
     STATES,
     TYPES,
     Group,
@@ -38,6 +39,7 @@ from kavka.management.http.signature import segment
 from kavka.management.metrics.group_progress import consume_rate
 from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
+from kavka.management.web.edits import deleted
 from kavka.management.web.forms import INT64_MAX, chosen_name, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
@@ -204,6 +206,10 @@ async def submit(call: Call, group: str) -> Response:
 
 
 async def _reset(call: Call, group: str, fields: dict[str, str], *, confirmed: bool) -> Response:
+    if "existed" in fields:  # a reset would create a deleted group again
+        described = unwrap(await describe_groups(call.cluster, [group]), group)
+        if described.state == DEAD:
+            raise deleted()
     topics = _partitions(fields.get("topic", "").strip(), fields.get("partition", "").strip())
     target = _target(fields, await _chosen_group(call, fields.get("source", "")))
     plan = await reset(call, group, OffsetReset(target, topics), dry_run=not confirmed)

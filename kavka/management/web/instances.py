@@ -9,6 +9,7 @@ from kavka.config.flavours import FLAVOURS
 from kavka.management.api.instances import (
     NO_INSTANCE,
     InstanceAction,
+    InstanceInfo,
     InstanceQuery,
     ScalingRequest,
     act,
@@ -24,13 +25,14 @@ from kavka.management.api.instances import (
 )
 from kavka.management.api.models import LIMIT_MAX, Results
 from kavka.management.http.routes import Call, get, post
-from kavka.management.instances.instance import validation_message
+from kavka.management.instances.instance import rule_of
 from kavka.management.instances.operations import InstanceSpec, InstanceUpdate
 from kavka.management.instances.states import State
 from kavka.management.problems import Problem
+from kavka.management.web.edits import editable, input_text, merge
 from kavka.management.web.forms import converted
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
-from kavka.runtime.texts import plain, tr
+from kavka.runtime.texts import tr
 
 _LIST = "/instances"
 _CREATE_FIELDS = (
@@ -124,7 +126,8 @@ async def submit_list(call: Call) -> Response:
 
 def _form_error(failure: Exception) -> str:
     message = form_error(failure)
-    return validation_message(failure) if isinstance(failure, msgspec.ValidationError) else message
+    rule = rule_of(failure) if isinstance(failure, msgspec.ValidationError) else None
+    return rule or message
 
 
 async def _confirm_interruption(call: Call, action: str, names: list[str]) -> Response | None:
@@ -172,7 +175,7 @@ async def _render(call: Call, name: str, error: str = "") -> Response:
         call,
         "instance",
         instance=instance,
-        tags="\n".join(f"{key}={value}" for key, value in instance.tags.items()),
+        settings=editable(_inputs(instance)),
         denial_reason=await denial_reason(call, instance),
         larger_flavours=[
             e for e in FLAVOURS.values() if current is not None and e.bandwidth > current.bandwidth
@@ -226,26 +229,30 @@ def _split(fields: dict[str, str], name: str) -> list[str]:
     return fields.get(name, "").replace(",", " ").split()
 
 
-async def _edits(call: Call, instance: str, fields: dict[str, str]) -> InstanceUpdate:
-    """Return an update with only those fields of the edit form that the user changed.
-
-    Unchanged fields are left out, because including a field can make the instance reconfigure its
-    brokers.
-    """
-    before = msgspec.to_builtins(await one(call, instance), enc_hook=plain)
-    pairs = (line.partition("=") for line in fields.get("tags", "").splitlines() if line.strip())
-    inputs: dict[str, object] = {
-        **{name: fields.get(name, "").strip() for name in _TEXTS},
-        "description": fields.get("description", "").replace("\r\n", "\n"),
-        "tags": {key.strip(): value.strip() for key, _, value in pairs},
+def _inputs(instance: InstanceInfo) -> dict[str, str]:
+    """Return the fields of the edit form. The brokers' settings are empty if they are unknown."""
+    auto = instance.enable_auto_topic
+    return {
+        "name": instance.name,
+        "description": instance.description,
+        "tags": "\n".join(f"{key}={value}" for key, value in instance.tags.items()),
+        "maintain_begin": instance.maintain_begin,
+        "maintain_end": instance.maintain_end,
+        "retention_policy": input_text(instance.retention_policy),
+        "enable_auto_topic": "" if auto is None else str(auto).lower(),
     }
-    # These fields are empty if the page could not read the brokers' settings.
-    if policy := fields.get("retention_policy"):
-        inputs["retention_policy"] = policy
-    if auto := fields.get("enable_auto_topic"):
-        inputs["enable_auto_topic"] = auto == "true"
-    changed = {name: value for name, value in inputs.items() if value != before[name]}
-    return msgspec.convert({**changed, "allow_loss": "allow_loss" in fields}, InstanceUpdate)
 
 
-_TEXTS = ("name", "maintain_begin", "maintain_end")
+async def _edits(call: Call, instance: str, submitted: dict[str, str]) -> InstanceUpdate:
+    """Return an update with only those fields of the edit form that the user changed."""
+    fields, changed = merge(submitted, _inputs(await one(call, instance)))
+    pairs = (line.partition("=") for line in fields["tags"].splitlines() if line.strip())
+    values: dict[str, object] = {
+        **{name: fields[name].strip() for name in ("name", "maintain_begin", "maintain_end")},
+        "description": fields["description"].replace("\r\n", "\n"),
+        "tags": {key.strip(): value.strip() for key, _, value in pairs},
+        "retention_policy": fields["retention_policy"] or None,
+        "enable_auto_topic": fields["enable_auto_topic"] or None,
+    }
+    update = {name: values[name] for name in changed}
+    return converted({**update, "allow_loss": "allow_loss" in fields}, InstanceUpdate)

@@ -9,6 +9,7 @@ from kavka.client.admin.brokers import describe_with_topics
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import BrokerUnresponsive
 from kavka.management.api.leaders import (
+    Assignment,
     CancelRequest,
     ElectionRequest,
     PartitionId,
@@ -97,10 +98,12 @@ async def _render(
         moving = (await list_(call)).partitions
     except BrokerUnresponsive:
         moving = None
+    moving_ids = [PartitionId(each.topic, each.partition) for each in moving or ()]
     return page(
         call,
         "reassignments",
         moving=moving,
+        cancellation=msgspec.json.encode(CancelRequest(moving_ids)).decode(),
         topics=[each.name for each in topics],
         brokers=cluster.brokers,
         fields=fields,
@@ -118,7 +121,9 @@ async def submit(call: Call) -> Response:
     action = fields.get("do", [""])[0]
     try:
         if action == "cancel":
-            await cancel(call, CancelRequest())
+            # Only those that the page listed, and none that has begun since.
+            listed = msgspec.json.decode(fields.get("moving", ["{}"])[0], type=CancelRequest)
+            await cancel(call, listed)
             return redirect("/reassignments", "cancelled")
         throttle = _throttle(fields.get("throttle", [""])[0])
         if action == "plan":
@@ -132,16 +137,23 @@ async def submit(call: Call) -> Response:
             if not request.topics:
                 raise Problem(400, "INVALID_REQUEST", tr("Enter a topic"), "topics")
             return await _render(call, planned=await plan(call, request))
-        text = fields.get("plan", [""])[0]
-        partitions = msgspec.json.decode(
-            text, type=ReassignmentRequest.__annotations__["partitions"]
-        )
+        partitions = _parse_plan(fields.get("plan", [""])[0])
         started = await begin(call, ReassignmentRequest(partitions, throttle, "force" in fields))
     except Exception as failure:
         return await _render(call, form_error(failure))
     if started.results is not None and all(each.done for each in started.results.results):
         return redirect("/reassignments", "moving")
     return await _render(call, started=started)
+
+
+def _parse_plan(text: str) -> Assignment:
+    try:
+        plan: Assignment = msgspec.json.decode(text, type=Assignment)
+    except msgspec.DecodeError:
+        example = '[{"topic": "orders", "partition": 0, "replicas": [1, 2]}]'
+        message = tr("Enter JSON such as %(example)s", example=example)
+        raise Problem(400, "INVALID_BODY", message, "plan") from None
+    return plan
 
 
 def _throttle(text: str) -> int | None:

@@ -107,8 +107,7 @@ def _data(fields: Mapping[str, str], part: str) -> bytes:
         if kind == "base64":
             return b64decode("".join(text.split()), validate=True)
     except ValueError:
-        name = tr("Key") if part == "key" else tr("Value")
-        message = tr("%(field)s: this is not valid %(format)s", field=name, format=kind)
+        message = tr("This is not valid %(format)s", format=kind)
         raise Problem(400, "INVALID_REQUEST", message, part) from None
     return text.replace("\r\n", "\n").encode()
 

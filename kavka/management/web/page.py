@@ -24,6 +24,7 @@ from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
 from kavka.management.web import formats
 from kavka.management.web.cluster_name import cluster_label
+from kavka.management.web.form_errors import error_text
 from kavka.management.web.languages import LANGUAGES, catalogue, language_of
 from kavka.management.web.menu import MENU, entry_of
 from kavka.management.web.metric_charts import RecentCharts
@@ -40,8 +41,12 @@ _THEMES: Final = ("light", "dark")
 NOTES: Final = {
     "created": tr("Created."),
     "deleted": tr("Deleted."),
+    "role-kept": tr(
+        "The password was removed. The role was kept, so that nothing opens to everyone."
+    ),
     "task": tr("Submitted. Long-running work continues as a task."),
     "changed": tr("Changes saved."),
+    "unchanged": tr("There were no changes to save."),
     "partitions": tr("Partitions added. Consumers will discover them within a few minutes."),
     "sent": tr("Message sent."),
     "reset": tr("Offsets reset."),
@@ -141,12 +146,14 @@ def form_error(error: Exception) -> str:
         raise error
     without_frames(error)
     auditing.set_failed(problem)
-    return problem.message
+    return error_text(problem)
 
 
 def problem_page(call: Call, problem: Problem) -> Response:
     """Render an error page."""
-    return page(call, "problem", status=problem.status, problem=problem)
+    return page(
+        call, "problem", status=problem.status, problem=problem, message=error_text(problem)
+    )
 
 
 @cache

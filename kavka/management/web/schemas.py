@@ -18,6 +18,8 @@ from kavka.management.http.permissions import registry_for
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem, problem_of
+from kavka.management.web.edits import editable, merge
+from kavka.management.web.form_errors import error_text
 from kavka.management.web.forms import chosen_name
 from kavka.management.web.message_display import highlighted
 from kavka.management.web.page import confirmation_page, page, redirect
@@ -70,6 +72,7 @@ async def _render_subjects(call: Call, query: SubjectsQuery, error: str = "") ->
         latest = await _optional(registry.version(subject, deleted=subject in deleted))
         return _Row(subject, subject in deleted, latest)
 
+    default = editable(await _level_inputs(registry, None))
     return page(
         call,
         "schemas",
@@ -77,7 +80,8 @@ async def _render_subjects(call: Call, query: SubjectsQuery, error: str = "") ->
         found=found,
         rows=await _map(row, found.items),
         count=len(live),
-        level=await _optional(registry.level(None)),
+        level=default["level"],
+        shown=default["shown"],
         mode=await _optional(registry.mode(None)),
         levels=LEVELS,
         error=error,
@@ -110,10 +114,26 @@ async def set_default_level(call: Call) -> Response:
     """Change the registry's default compatibility level."""
     fields = await call.form()
     try:
-        await (await registry_for(call, "admin")).set_level(None, fields.get("level") or "BACKWARD")
+        note = await _set_level(await registry_for(call, "admin"), None, fields)
     except (RegistryFailure, Problem) as failure:
         return await _render_subjects(call, SubjectsQuery(), _form_error(failure))
-    return redirect("/schemas", "changed")
+    return redirect("/schemas", note)
+
+
+async def _level_inputs(registry: "RegistryClient", subject: str | None) -> dict[str, str]:
+    level = await _optional(registry.level(subject, inherited=subject is None))
+    return {"level": level or ""}
+
+
+async def _set_level(
+    registry: "RegistryClient", subject: str | None, submitted: dict[str, str]
+) -> str:
+    """Save a subject's or the default level, if the user changed it. Return the note to show."""
+    fields, changed = merge(submitted, await _level_inputs(registry, subject))
+    if not changed:
+        return "unchanged"
+    await registry.set_level(subject, fields["level"] or None)
+    return "changed"
 
 
 def _form_error(failure: RegistryFailure | Problem) -> str:
@@ -125,7 +145,7 @@ def _form_error(failure: RegistryFailure | Problem) -> str:
     problem = problem_of(without_frames(failure))
     assert problem is not None
     auditing.set_failed(problem)
-    return problem.message
+    return error_text(problem)
 
 
 def _path(subject: str, version: int | None = None) -> str:
@@ -197,7 +217,7 @@ async def _render_subject(
         live=set(live),
         topic=topic if part in ("key", "value") and not topic.startswith(":") else "",
         level=await _optional(registry.level(subject)),
-        own_level=await _optional(registry.level(subject, inherited=False)),
+        own=editable(await _level_inputs(registry, subject)),
         levels=LEVELS,
         error=error,
     )
@@ -213,8 +233,9 @@ async def change(call: Call, subject: str, query: VersionQuery) -> Response:
     try:
         registry = await registry_for(call, "operator")
         if fields.get("do") == "level":
-            await registry.set_level(subject, fields.get("level") or None)
-            return redirect(_path(subject, query.version), "changed")
+            await registry.versions(subject, deleted=True)  # raises if the subject is gone
+            note = await _set_level(registry, subject, fields)
+            return redirect(_path(subject, query.version), note)
         if fields.get("do") not in ("delete", "purge"):
             raise Rejected(tr("The form is malformed"))
         return await _delete(call, registry, subject, query.version, fields["do"] == "purge")

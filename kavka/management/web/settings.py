@@ -24,6 +24,7 @@ from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
 from kavka.management.problems import Problem
 from kavka.management.web import formats
+from kavka.management.web.edits import editable, merge
 from kavka.management.web.forms import DURATIONS, SIZES, Units, parse_amount, split_amount
 from kavka.management.web.page import form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -237,12 +238,8 @@ async def _render(call: Call, kind: _Kind, name: str, error: str = "") -> Respon
 
 
 def _row(kind: _Kind, setting: Setting) -> SettingRow:
-    value = setting.value or ""
     description = kind.descriptions.get(setting.name) or setting.documentation or ""
-    inputs = {"setting": setting.name, "value": value}
     units = _units_of(setting.name)
-    if units and value.removeprefix("-").isdecimal():
-        inputs["value"], inputs["unit"] = split_amount(int(value), units)
     editor = Editor(_choices(kind, setting), tuple(units or ()), setting.sensitive)
     return SettingRow(
         setting,
@@ -251,8 +248,18 @@ def _row(kind: _Kind, setting: Setting) -> SettingRow:
         setting.source == kind.own_source,
         description,
         None if setting.read_only else editor,
-        inputs,
+        {"setting": setting.name, **editable(_inputs(setting))},
     )
+
+
+def _inputs(setting: Setting) -> dict[str, str]:
+    value, units = setting.value or "", _units_of(setting.name)
+    if units is None:
+        return {"value": value}
+    unit = next(iter(units))
+    if value.removeprefix("-").isdecimal():
+        value, unit = split_amount(int(value), units)
+    return {"value": value, "unit": unit}
 
 
 def _units_of(name: str) -> Units | None:
@@ -281,19 +288,29 @@ def _choices(kind: _Kind, setting: Setting) -> tuple[str, ...]:
 
 async def _change(call: Call, kind: _Kind, name: str) -> Response:
     fields = await call.form()
+    path = f"{kind.path}/{segment(name)}/settings"
     try:
         setting = fields.get("setting", "")
         if not setting:
             raise Problem(400, "INVALID_REQUEST", tr("Choose a setting"), "setting")
-        value = None if fields.get("do") == "reset" else _value(setting, fields)
-        configs = {setting: value}
+        is_reset = fields.get("do") == "reset"
+        if not is_reset and await _is_unchanged(call, kind, name, fields):
+            return redirect(path, "unchanged")
+        configs = {setting: None if is_reset else _value(setting, fields)}
         if kind is _BROKER:
             await alter(call, int(name), BrokerConfigChanges(configs, "allow_loss" in fields))
         else:
             await alter_settings(call, kind.resource, name, ConfigChanges(configs))
     except Exception as failure:
         return await _render(call, kind, name, form_error(failure))
-    return redirect(f"{kind.path}/{segment(name)}/settings", "changed")
+    return redirect(path, "changed")
+
+
+async def _is_unchanged(call: Call, kind: _Kind, name: str, fields: Mapping[str, str]) -> bool:
+    """Return whether the editor has nothing to save. Raises Problem for a conflict."""
+    settings = (await settings_of(call, kind.resource, name)).settings
+    current = next((each for each in settings if each.name == fields["setting"]), None)
+    return current is not None and not merge(fields, _inputs(current), ("value", "unit")).changed
 
 
 def _value(setting: str, fields: Mapping[str, str]) -> str:

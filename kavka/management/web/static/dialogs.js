@@ -26,6 +26,7 @@
         field.value = field.dataset.original;
       }
       fill(form, values);
+      kavka.renewTokens(form);
     }
     dialog.showModal();
     const first = dialog.querySelector(".body :is(input:not([type=hidden], [readonly]), select, textarea)");
@@ -65,6 +66,11 @@
   const showResponse = async (form, response) => {
     if (response.redirected) {
       location.assign(response.url);
+      return;
+    }
+    kavka.renewTokens(form);
+    if (response.headers.get("content-type") === "application/json") {
+      showError(form, (await response.json()).error.message); // such as for too large an upload
       return;
     }
     const page = kavka.parse(await response.text());

@@ -41,6 +41,8 @@ const kavka = (() => {
 
   const parse = (html) => new DOMParser().parseFromString(html, "text/html");
 
+  let isLoggedOut = false;
+
   /** Fetch and parse a page. Return null after an error or a redirect, such as to the login. */
   async function fetchPage(address) {
     try {
@@ -48,6 +50,7 @@ const kavka = (() => {
         headers: { accept: "text/html" },
         signal: AbortSignal.timeout(30_000),
       });
+      isLoggedOut = response.redirected && new URL(response.url).pathname === url("/login");
       return response.ok && !response.redirected ? parse(await response.text()) : null;
     } catch {
       return null;
@@ -62,7 +65,8 @@ const kavka = (() => {
     const fresh = await fetchPage(address);
     if (address !== location.href) return;
     const stale = document.getElementById("stale");
-    stale.hidden = fresh !== null;
+    stale.hidden = fresh !== null || isLoggedOut;
+    document.getElementById("logged-out").hidden = !isLoggedOut;
     if (!fresh) {
       stale.querySelector("time").textContent = formatTime(loadedAt);
       return;
