@@ -1,8 +1,9 @@
 """The alarm state machine (ok → pending → raised → cleared), without I/O.
 
-An alarm is cleared only by a known value, or because its series no longer exists. While an outage
-leaves a value *unknown*, the alarm keeps its state. A value that is *missing* without an outage for
-``_MISSING_MAX`` periods shows that the series no longer exists.
+An alarm is cleared only by a known value, because its series no longer exists, or because its rule
+no longer covers the series. While an outage leaves a value *unknown*, the alarm keeps its state. A
+value that is *missing* without an outage for ``_MISSING_MAX`` periods shows that the series no
+longer exists.
 """
 
 from collections import Counter, deque
@@ -172,8 +173,14 @@ def evaluate(
     enabled = {name: rule for name, rule in rules.items() if rule.enabled}
     after: list[Alarm] = []
     changed: list[Alarm] = []
+    watched: list[Alarm] = []
+    for alarm in open_:
+        if alarm.rule in enabled and enabled[alarm.rule].covers(alarm.figure, alarm.key):
+            watched.append(alarm)
+        elif alarm.state == "raised":
+            changed.append(_cleared(alarm, now_ms))
     for name, rule in enabled.items():
-        previous = {alarm.key: alarm for alarm in open_ if alarm.rule == name}
+        previous = {alarm.key: alarm for alarm in watched if alarm.rule == name}
         if not _is_due(rule, moment):
             after += previous.values()
             continue
@@ -184,8 +191,6 @@ def evaluate(
                 after.append(alarm)
             if _is_news(alarm, previous.get(key)):
                 changed.append(alarm)
-    unwatched = [alarm for alarm in open_ if alarm.rule not in enabled]
-    changed += (_cleared(alarm, now_ms) for alarm in unwatched if alarm.state == "raised")
     return _limited(after, changed)
 
 

@@ -20,6 +20,7 @@ Statistic = Literal["raw", "average", "maximum", "minimum", "sum"]
 Comparison = Literal[">", ">=", "<", "<=", "="]
 
 PERIOD_MINUTES_MAX: Final = 60
+_WITHOUT_SPACES: Final = ("broker", "topic", "partition")
 _Short = Annotated[str, msgspec.Meta(max_length=100)]
 _Text = Annotated[str, msgspec.Meta(max_length=1_000)]
 
@@ -78,9 +79,16 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether a series key matches the ``where`` patterns."""
         names = DIMENSIONS[ALARM_METRICS[self.figure].dimension]
         return all(
-            fnmatchcase(part, self.where.get(name, "*"))
-            for name, part in zip(names, key, strict=True)
+            fnmatchcase(part, self._pattern(name)) for name, part in zip(names, key, strict=True)
         )
+
+    def covers(self, figure: str, key: Sequence[str]) -> bool:
+        """Return whether the rule applies to a series of any metric."""
+        return figure == self.figure and self.matches(key)
+
+    def _pattern(self, dimension: str) -> str:
+        pattern = self.where.get(dimension, "*")
+        return pattern.strip() if dimension in _WITHOUT_SPACES else pattern
 
     def aggregate(self, minutes: Sequence[float]) -> float:
         """Apply the rule's statistic to one or more per-minute values."""

@@ -101,6 +101,8 @@ def _ending_of(alarm: Alarm, rule: Rule | None) -> str:
         return tr("the metric is no longer reported")
     if rule is None or not rule.enabled:
         return tr("the rule is disabled or deleted")
+    if not rule.covers(alarm.figure, alarm.key):
+        return tr("the rule was changed and no longer applies")
     return ""
 
 
@@ -110,7 +112,9 @@ def value_of(alarm: Alarm, rule: Rule | None) -> str:
         return ""
     if alarm.state == "cleared":
         # The last value is outdated if its series or its rule went away.
-        is_outdated = rule is None or rule.is_breached(alarm.value)
+        if rule is None or not rule.covers(alarm.figure, alarm.key):
+            return ""
+        is_outdated = rule.is_breached(alarm.value)
         if is_outdated or (_is_built_in(alarm) and not alarm.value):
             return ""
     return _amount(alarm.figure, alarm.value, 0 if rule is None else rule.threshold)
