@@ -1,5 +1,6 @@
 """Forms save only what their user changed, act once, trim names, and explain their errors."""
 
+import json
 import re
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,6 +12,7 @@ from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import API, ended
 from tests.support.console_forms import open_form
+from tests.support.console_pages import submit
 
 CHANGED = "changed after the page was loaded"
 DELETED = "deleted after the page was loaded"
@@ -182,6 +184,12 @@ def test_a_reset_does_not_recreate_its_group(browser):
     api(browser, "DELETE", "/groups/gone")
     assert DELETED in form.submit(do="reset", how="latest", topic=NAME)
     assert "gone" not in [each["name"] for each in api(browser, "GET", "/groups")["items"]]
+
+
+def test_a_finished_reassignment_is_not_reported_as_cancelled(browser):
+    moving = json.dumps({"partitions": [{"topic": NAME, "partition": 0}]})
+    shown = submit(browser, "/reassignments", do="cancel", moving=moving).text
+    assert "data-error" in shown and "Reassignment cancelled" not in shown
 
 
 # -- double clicks --------------------------------------------------------------------------

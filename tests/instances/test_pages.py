@@ -104,7 +104,7 @@ def test_the_creation_form_offers_and_validates_advanced_options(browser: Browse
     for field, value, message in (
         ("host", "kafka.example.org", "a username and password are required"),
         ("profile", "strict", "requires storage in GB"),
-        ("storage_spec", "slow", "Invalid enum value"),
+        ("storage_spec", "slow", "Disk type: This value is not allowed"),
     ):
         assert f'name="{field}"' in form
         fields = {"name": "never", "unit": "MB", field: value}

@@ -51,13 +51,14 @@ class Submissions:
             return self._kept[key][0], True
         if key in self._running:
             return await asyncio.shield(self._running[key]), True
-        outcome = self._running[key] = asyncio.Future[Response]()
+        # No local variable: a failed future refers to this frame, and would keep the body alive.
+        self._running[key] = asyncio.Future()
         try:
             response = await submit()
-            outcome.set_result(response)
+            self._running[key].set_result(response)
         except Exception as error:
-            outcome.set_exception(error)
-            outcome.exception()  # or asyncio logs it if no repeat is waiting
+            self._running[key].set_exception(error)
+            self._running[key].exception()  # or asyncio logs it if no repeat is waiting
             raise
         finally:
             self._running.pop(key).cancel()  # has an effect only if this request was cancelled

@@ -121,9 +121,7 @@ async def submit(call: Call) -> Response:
     action = fields.get("do", [""])[0]
     try:
         if action == "cancel":
-            # Only those that the page listed, and none that has begun since.
-            listed = msgspec.json.decode(fields.get("moving", ["{}"])[0], type=CancelRequest)
-            await cancel(call, listed)
+            await _cancel(call, fields.get("moving", ["{}"])[0])
             return redirect("/reassignments", "cancelled")
         throttle = _throttle(fields.get("throttle", [""])[0])
         if action == "plan":
@@ -144,6 +142,14 @@ async def submit(call: Call) -> Response:
     if started.results is not None and all(each.done for each in started.results.results):
         return redirect("/reassignments", "moving")
     return await _render(call, started=started)
+
+
+async def _cancel(call: Call, listed: str) -> None:
+    """Cancel the reassignments that the page listed, and none that has begun since."""
+    results = (await cancel(call, msgspec.json.decode(listed, type=CancelRequest))).results
+    errors = [each.error for each in results if each.error is not None]
+    if len(errors) == len(results):
+        raise Problem(409, errors[0].code, errors[0].message)
 
 
 def _parse_plan(text: str) -> Assignment:

@@ -50,7 +50,7 @@ const kavka = (() => {
         headers: { accept: "text/html" },
         signal: AbortSignal.timeout(30_000),
       });
-      isLoggedOut = response.redirected && new URL(response.url).pathname === url("/login");
+      isLoggedOut = response.redirected && new URL(response.url).pathname === kavka.url("/login");
       return response.ok && !response.redirected ? parse(await response.text()) : null;
     } catch {
       return null;
