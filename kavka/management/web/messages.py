@@ -356,7 +356,6 @@ async def send(call: Call, topic: str) -> Response:
     """Produce one message."""
     fields = await call.form()
     try:
-        await _partitions(call, topic)  # a write would create a deleted topic again
         original = None
         if message_form.needs_original(fields):
             source = fields.get("original_partition"), fields.get("original_offset")
