@@ -3,7 +3,7 @@
 Each directory has its own threads, so a disk that hangs does not hold up work on the others.
 
 Flushes use four pools, so that a burst of segment rolls in one does not delay the flushes of
-another. Within a pool, flushes wait in order, and threads start on demand. The pools are for:
+another. Within a pool, clients take turns, and threads start on demand. The pools are for:
 
 * the internal topics (16 threads);
 * topics whose writes wait for their flush: ``flush.messages=1``, and dead-letter topics (16);

@@ -3,6 +3,9 @@
 An fsync takes from 0.1 ms to many milliseconds, almost regardless of the amount of data. Each log
 therefore has at most one flush in progress, and that flush covers everything appended before it
 started. Under load, each flush covers more appends and no queue builds up.
+
+One client can still make hundreds of logs due at once. Flushes therefore start, and get their
+threads, in turns between the logs' writers.
 """
 
 from collections import deque
@@ -25,6 +28,7 @@ from kavka.storage.fs import (
     is_out_of_descriptors,
     is_transient,
 )
+from kavka.storage.log.fair_queue import FairQueue, FairWorkers
 from kavka.storage.log.savepoint import PendingSavepoint
 from kavka.storage.log.segment import Segment
 
@@ -364,6 +368,10 @@ class FlushableLog(Protocol):
         """The reason why the log is offline, or None."""
 
     @property
+    def writer(self) -> Hashable:
+        """The client in whose turns the log is flushed."""
+
+    @property
     def has_unflushed_roll(self) -> bool: ...
 
     def begin_flush(self) -> FlushJob:
@@ -433,13 +441,25 @@ class _Wave:
 class Flusher:
     """Group commit for all logs of a broker. Call it only from the event loop."""
 
-    __slots__ = ("_deferred", "_due", "_loop", "_running", "_waiting", "_when_idle", "_workers")
+    __slots__ = (
+        "_deferred",
+        "_due",
+        "_loop",
+        "_pools",
+        "_running",
+        "_submitted_to",
+        "_waiting",
+        "_when_idle",
+        "_workers",
+    )
 
     def __init__(self, loop: FlusherLoop, workers: Callable[[FlushableLog], Workers]) -> None:
         """Create the flusher. ``workers`` returns the threads that flush a log."""
         self._loop = loop
         self._workers = workers
-        self._due: deque[FlushableLog] = deque()
+        self._pools: dict[Workers, FairWorkers] = {}
+        self._submitted_to: dict[FlushableLog, FairWorkers] = {}
+        self._due: FairQueue[FlushableLog] = FairQueue()  # the waiting logs that are not running
         self._running: dict[FlushableLog, _Calls] = {}
         self._waiting: dict[FlushableLog, _Calls] = {}
         self._deferred: dict[FlushableLog, FlushJob] = {}  # these count as running
@@ -460,10 +480,12 @@ class Flusher:
         waiting = self._waiting.get(log)
         if waiting is None:
             waiting = self._waiting[log] = {}
-            if log not in self._running:
-                if not self._due:
-                    self._loop.call_soon(self._start_some)
-                self._due.append(log)
+        if log not in self._running:
+            if not self._due:
+                self._loop.call_soon(self._start_some)
+            self._due.add(log, log.writer)
+        elif (pool := self._submitted_to.get(log)) is not None:
+            pool.share(log, log.writer)  # this writer's flush must follow the submitted one
         if callback is not None:
             waiting[callback, args] = None
 
@@ -502,7 +524,7 @@ class Flusher:
         """
         wave = _Wave(self._loop, self._finish_all)
         for _ in range(min(len(self._due), _FLUSHES_PER_ITERATION)):
-            self._start(self._due.popleft(), wave)
+            self._start(self._due.pop(), wave)
         if self._due:
             self._loop.call_soon(self._start_some)
 
@@ -517,8 +539,12 @@ class Flusher:
             self._submit(log, job, wave)
 
     def _submit(self, log: FlushableLog, job: FlushJob, wave: _Wave) -> None:
+        threads = self._workers(log)
+        if threads not in self._pools:
+            self._pools[threads] = FairWorkers(threads)
+        pool = self._submitted_to[log] = self._pools[threads]
         try:
-            self._workers(log).submit(partial(self._work, log, job, wave))
+            pool.submit(log, log.writer, partial(self._work, log, job, wave))
         except RuntimeError as error:  # the system has no thread to spare
             _logger.warning("Delayed a flush: %s dir=%s", error, log.directory)
             self._loop.call_later(_PAUSE, self._submit, log, job, wave)
@@ -541,6 +567,7 @@ class Flusher:
                 self._loop.call_soon(self._finish_all, ended)
 
     def _finish(self, log: FlushableLog, job: FlushJob, next_wave: _Wave) -> None:
+        del self._submitted_to[log]
         try:
             log.finish_flush(job)
         except KafkaError:

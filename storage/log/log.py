@@ -127,6 +127,7 @@ class Log:
         "topic_id",
         "topic_partition",
         "unsynced",
+        "writer",
     )
 
     def __init__(
@@ -178,6 +179,11 @@ class Log:
         self.recovery_point = recovery_point
         self.high_watermark = log_start_offset
         self.last_flushed = clock.monotonic()  # seconds, for flush.ms
+        self.writer: int | str = topic_partition.topic
+        """The client in whose turns the log is flushed: the id of its last producer's connection.
+
+        Until there is one, as on a follower, the topic counts as the client.
+        """
         self.swap: SegmentSwap | None = None
         self.on_config: Callable[[Log], None] | None = None
         self.on_damage: Callable[[Log], object] | None = None

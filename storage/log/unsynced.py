@@ -152,7 +152,8 @@ class UnsyncedState:
             job.add_directory(self._directory)
         elif new_names:
             job.add_directory(self._directory)
-        if new_names:
+        is_only_rolled = self._syncing_after != _ALL  # so the directory's own name is durable
+        if new_names and not is_only_rolled:
             job.add_directory(os.path.dirname(self._directory))
         self._job = job
         return job

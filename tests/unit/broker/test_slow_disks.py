@@ -7,6 +7,7 @@ import sys
 import threading
 import time
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,7 +19,11 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
 from kavka.management.forwarding import BrokerPool
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.messages.k00_produce import ProduceResponse
+from kavka.protocol.messages.k00_produce import (
+    PartitionProduceData,
+    ProduceResponse,
+    TopicProduceData,
+)
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.messages.k19_create_topics import (
     CreatableTopic,
@@ -297,6 +302,44 @@ def test_a_commit_does_not_wait_for_the_rolls_of_other_logs(
         assert own.recovery_point == 1
 
     with_broker(tmp_path, scenario, {"log.dirs": str(tmp_path)})
+
+
+@pytest.mark.parametrize(("topics", "partitions"), [(1, 60), (60, 1)])
+def test_a_synced_write_does_not_wait_behind_a_wide_request(
+    tmp_path: Path, topics: int, partitions: int
+) -> None:
+    names = [f"wide{number}" for number in range(topics)]
+    batch = build_batch([Record(0, 1, None, b"x")], base_offset=0)
+    wide = produce_request("", batch)
+    parts = [PartitionProduceData(index=index, records=batch) for index in range(partitions)]
+    wide.topic_data = [TopicProduceData(name=name, partition_data=parts) for name in names]
+    permits = threading.Semaphore(0)
+
+    def write(server: Server, fs: SlowDisk) -> None:
+        def sync(file: File) -> None:
+            if "/wide" in file.path and file.path.endswith(".log"):
+                permits.acquire()
+
+        def flushes() -> int:
+            return sum(each.unsynced.running_job is not None for each in [*server.broker.logs])
+
+        port = server.bound[0].port
+        with WireClient(port, timeout=PATIENCE) as job, WireClient(port, timeout=PATIENCE) as other:
+            job.create_topics(*names, partitions=partitions, flush_messages="1")
+            other.create_topics("ledger", flush_messages="1")
+            fs.fdatasync = sync
+            try:
+                job.send(wide, 7)
+                wait_for("the wide request's flushes", lambda: flushes() == 60)
+                other.send(produce_request("ledger", batch), 7)
+                wait_for("the other flush", lambda: flushes() == 61)
+                permits.release(3)
+                (topic,) = other.receive(ProduceResponse, 7).responses
+                assert topic.partition_responses[0].error_code == ErrorCode.NONE
+            finally:
+                permits.release(1000)
+
+    with_broker(tmp_path, partial(asyncio.to_thread, write), {"log.dirs": str(tmp_path)})
 
 
 def test_a_long_flush_counts_as_a_stall_only_much_later_than_a_probe(tmp_path: Path) -> None:

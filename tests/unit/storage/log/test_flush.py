@@ -66,7 +66,8 @@ class ManualWorkers(ThreadPool):
 class Counted:
     """A fake log that counts its records and its syncs."""
 
-    def __init__(self) -> None:
+    def __init__(self, writer: str = "producer") -> None:
+        self.writer = writer
         self.end = 0
         self.flushed = 0
         self.begun = 0
@@ -125,6 +126,44 @@ def test_logs_do_not_wait_for_each_other() -> None:
     assert len(workers.jobs) == 2
 
 
+def jobs_until_flushed(loop: ManualLoop, workers: ManualWorkers, log: Counted) -> int:
+    """Run one job in each iteration, and return how many it takes until ``log`` is flushed."""
+    jobs = 0
+    while log.flushed < log.end:
+        loop.time_passes()
+        if workers.jobs:
+            workers.jobs.pop(0)()
+            jobs += 1
+    return jobs
+
+
+@pytest.mark.parametrize("iterations", [0, 2, 20], ids=["due", "starting", "submitted"])
+@pytest.mark.parametrize("is_shared", [False, True], ids=["own log", "shared log"])
+def test_a_flush_does_not_wait_for_the_backlog_of_another_writer(
+    iterations: int, is_shared: bool
+) -> None:
+    loop, workers = ManualLoop(), ManualWorkers()
+    flusher = Flusher(loop, lambda _: workers)
+    wide = [Counted("job") for _ in range(400)]
+    for each in wide:
+        each.end = 1
+        flusher.request(each)
+    for _ in range(iterations):
+        loop.turn()
+    own = wide[-1] if is_shared else Counted()
+    own.writer, own.end = "ledger", own.end + 1
+    flusher.request(own)
+    if is_shared:  # the job's next write must not take the turn away
+        own.writer = "job"
+        flusher.request(own)
+        own.writer = "ledger"
+    assert jobs_until_flushed(loop, workers, own) <= 10
+    for _ in range(20):
+        workers.work()
+        loop.time_passes()
+    assert all(each.flushed for each in wide)
+
+
 def begin_flushes(count: int) -> tuple[ManualLoop, ManualWorkers, list[int]]:
     """Begin to flush ``count`` logs. The list receives the number of each that is reported."""
     loop, workers = ManualLoop(), ManualWorkers()
@@ -149,12 +188,12 @@ def test_flushes_that_begin_together_are_reported_together() -> None:
 
 def test_a_hung_flush_delays_the_others_only_briefly() -> None:
     loop, workers, reported = begin_flushes(3)
-    for number in (1, 2):
+    for number in (0, 1):  # the third never ends
         workers.jobs[number]()
         loop.turn()
         loop.time_passes()
         assert number in reported
-    assert 0 not in reported
+    assert 2 not in reported
 
 
 def test_a_failing_callback_does_not_stop_the_flushes_of_other_logs() -> None:
@@ -565,6 +604,32 @@ def test_deletion_syncs_the_directory_only_if_no_remaining_segment_is_durable(
     assert fs.synced == 0
     delete_oldest(log, 1, "old")
     assert fs.synced == 1
+
+
+@pytest.mark.parametrize("before", ["flush", "nothing", "failed flush"])
+def test_a_roll_syncs_the_log_root_only_if_the_logs_name_may_be_lost(
+    tmp_path: Path, before: str
+) -> None:
+    class Recording(FileSystem):
+        def sync_dir(self, path: str) -> None:
+            synced.append(path)
+
+    synced: list[str] = []
+    log = PartitionDir(str(tmp_path / "orders-0"), Recording()).open()
+    append(log, "a")
+    if before == "flush":
+        log.flush()
+    elif before == "failed flush":
+        job = log.begin_flush()
+        job.fail(OSError(errno.EMFILE, "too many files"))
+        with pytest.raises(KafkaError):
+            log.finish_flush(job)
+    log.on_rolled = lambda _: None  # as if a thread were to flush it later
+    synced.clear()
+    log.roll()
+    append(log, "b")
+    log.flush()
+    assert synced == ([log.directory] if before == "flush" else [log.directory, str(tmp_path)])
 
 
 def test_a_request_does_not_wait_for_a_deferred_flush() -> None:
