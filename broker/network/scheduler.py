@@ -127,7 +127,7 @@ class Scheduler:
         if result.cancelled():
             return
         try:
-            finished = run_slice(work, self._now)
+            finished = run_slice(work, self._now, untimed=0)  # one step can outlast a slice
         except Exception as error:
             result.set_exception(error)
             return

@@ -109,15 +109,17 @@ def sort_in_slices[Ordered: tuple[Any, ...]](
     return iter(heapq.merge(*runs))
 
 
-def run_slice[T](work: SlicedWork[T], now: Callable[[], float]) -> StopIteration | None:
+def run_slice[T](
+    work: SlicedWork[T], now: Callable[[], float], untimed: int = _UNTIMED
+) -> StopIteration | None:
     """Advance the generator ``work`` until it finishes or has run for ``SLICE_SECONDS``.
 
     Return None if the generator has not finished. Otherwise return its StopIteration, whose
     ``value`` is the result. ``now`` is the clock. If that clock stands still, as in simulations,
-    the generator always runs to its end.
+    the generator always runs to its end. The first ``untimed`` steps do not count.
     """
     try:
-        for _ in range(_UNTIMED):  # most work ends here; reading the clock would cost as much
+        for _ in range(untimed):  # most work ends here; reading the clock would cost as much
             next(work)
         end = now() + SLICE_SECONDS
         while True:
