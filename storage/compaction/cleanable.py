@@ -138,13 +138,12 @@ def _reaching[Segment: CompactableSegment](
     return segments[number:]
 
 
-def filthiest[Key](
-    candidates: Iterable[tuple[Key, DirtyRange, CompactionRules]],
-) -> tuple[Key, DirtyRange] | None:
-    """Return the log with the highest dirty ratio among those that are due for cleaning.
+def dirtiest_first[Key](candidates: Iterable[tuple[Key, DirtyRange, CompactionRules]]) -> list[Key]:
+    """Return the logs that are due for cleaning, by falling dirty ratio.
 
     Each candidate is a key that identifies a log, the log's dirty range and its compaction
-    settings. The result is the chosen key and dirty range, or None if no log is due.
+    settings. The result has the keys.
     """
     due = [(key, found) for key, found, rules in candidates if found.is_due(rules)]
-    return max(due, key=lambda item: item[1].ratio, default=None)
+    due.sort(key=lambda item: item[1].ratio, reverse=True)
+    return [key for key, _ in due]

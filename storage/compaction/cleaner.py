@@ -75,6 +75,8 @@ SETTINGS: Final = frozenset(
 """Broker settings that restart the cleaner when they change, as in Kafka."""
 
 _SHORTEST_BACKOFF: Final = 0.02  # seconds; polling without a pause would stall the event loop
+_LOGS_PER_PASS: Final = 20  # a round has one pass for this many logs, to pay for ranking them
+_ROUND_SECONDS: Final = 10.0  # then a round starts no further pass, because its ranking is stale
 _POSTPONED_BACKOFFS: Final = 4  # for which the logs that met a shortage are skipped
 _MAX_WORKER_CRASHES: Final = 3  # worker crashes on one log before it is marked uncleanable
 _HOLD_MS: Final = 7 * 86_400_000  # the longest that tombstones and markers wait for a copy
@@ -194,7 +196,7 @@ class LogCleaner:
         while self._should_run(number):
             changed = self._changed
             assert changed is not None
-            may_have_work = await self._clean_one(thread)
+            may_have_work = await self._clean_round(number, thread)
             if self._should_run(number):
                 await self._check_retention()
             if not may_have_work and self._should_run(number):
@@ -207,22 +209,36 @@ class LogCleaner:
     def _backoff(self) -> float:
         return max(self._config.get_int("log.cleaner.backoff.ms") / 1000, _SHORTEST_BACKOFF)
 
-    async def _clean_one(self, thread: "_WorkerThread") -> bool:
-        """Compact the log with the highest dirty ratio; return whether to go on without a backoff.
+    async def _clean_round(self, number: int, thread: "_WorkerThread") -> bool:
+        """Compact the logs with the highest dirty ratios; return whether to skip the backoff.
 
-        That is the case if a log was compacted or postponed.
+        That is the case if a log was compacted or postponed, and no other pass has failed.
+
+        The ranking before a round and the retention check after it visit all logs. The more logs
+        there are, the more passes therefore share a round.
         """
-        chosen = await self._choose()
-        if chosen is None:
-            return False
-        is_cleaned = await self._clean(chosen, thread)
-        return is_cleaned or chosen.topic_partition in self._postponed
+        logs = [*self._logs]
+        ranked = await self._rank(logs)
+        ends_at = self._clock.monotonic() + _ROUND_SECONDS
+        passes, passes_max = 0, math.ceil(len(logs) / _LOGS_PER_PASS)
+        for chosen in ranked:
+            is_over = passes == passes_max or self._clock.monotonic() >= ends_at
+            if is_over or not self._should_run(number):
+                break
+            if not self._is_eligible(chosen):  # such as a log that another worker has taken
+                continue
+            found = await self._flushed_range(chosen)
+            if found is not None and found.is_due(_rules(chosen)):
+                is_cleaned = await self._clean(chosen, found, thread)
+                if not is_cleaned and chosen.topic_partition not in self._postponed:
+                    return False
+                passes += 1
+            elif chosen.topic_partition in self._postponed:  # its flush has failed
+                passes += 1
+        return passes > 0
 
-    async def _clean(self, chosen: Log, thread: "_WorkerThread") -> bool:
-        """Run a cleaning pass over a log if it is still due; return whether the pass succeeded."""
-        found = await self._flushed_range(chosen)
-        if found is None or not found.is_due(_rules(chosen)):
-            return False
+    async def _clean(self, chosen: Log, found: DirtyRange, thread: "_WorkerThread") -> bool:
+        """Run a cleaning pass over a log; return whether the pass succeeded."""
         begun = self.begin(chosen, found, thread.worker())
         if begun is None:
             self._postpone(chosen)
@@ -245,21 +261,21 @@ class LogCleaner:
 
     # -- choosing a log -----------------------------------------------------------------------
 
-    async def _choose(self) -> Log | None:
+    async def _rank(self, logs: list[Log]) -> list[Log]:
+        """Return the logs that are due for cleaning, the dirtiest first."""
         candidates = []
-        async for each in iterate_timed([*self._logs], self._clock.monotonic):
+        async for each in iterate_timed(logs, self._clock.monotonic):
             self._roll_if_overdue(each)
             if (found := self.dirty_range(each)) is not None:
                 candidates.append((each, found, _rules(each)))
         self.dirtiest = max((found.ratio for _, found, _ in candidates), default=0.0)
         if self._clock.monotonic() >= self._postponed_until:
             self._postponed.clear()
-        chosen = cleanable.filthiest(
+        return cleanable.dirtiest_first(
             (each, found, rules)
             for each, found, rules in candidates
             if each.topic_partition not in self._postponed
         )
-        return None if chosen is None or self._stopping else chosen[0]
 
     def _postpone(self, failed: Log) -> None:
         """Skip a log that met a shortage, which as the dirtiest would be chosen again and again.

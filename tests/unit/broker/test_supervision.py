@@ -188,7 +188,7 @@ def test_periodic_work_continues_after_a_failure(
 ) -> None:
     resumed = {
         "retention": fail_once(monkeypatch, LogMaintenance, "check_retention"),
-        "compaction": fail_once(monkeypatch, LogCleaner, "_clean_one"),
+        "compaction": fail_once(monkeypatch, LogCleaner, "_clean_round"),
     }
     with EmbeddedBroker({"log.initial.task.delay.ms": "0"}):
         for name, condition in resumed.items():

@@ -7,8 +7,8 @@ from kavka.storage.compaction.cleanable import (
     CleanerOffsets,
     CompactionRules,
     DirtyRange,
+    dirtiest_first,
     dirty_range,
-    filthiest,
     first_dirty_offset,
 )
 
@@ -134,8 +134,8 @@ def test_the_dirtiest_log_above_the_min_ratio_is_chosen() -> None:
     assert dirty(50, 51).is_due(RULES)
     assert not dirty(0, 0, overdue=5).is_due(RULES)
     lazy = RULES._replace(min_dirty_ratio=0.99)
-    assert filthiest([("a", dirty(50, 50), RULES), ("b", dirty(1, 50), lazy)]) is None
-    found = filthiest(
+    assert not dirtiest_first([("a", dirty(50, 50), RULES), ("b", dirty(1, 50), lazy)])
+    found = dirtiest_first(
         [
             ("a", dirty(50, 60), RULES),
             ("b", dirty(10, 90), RULES),
@@ -143,5 +143,4 @@ def test_the_dirtiest_log_above_the_min_ratio_is_chosen() -> None:
             ("d", dirty(1, 99, overdue=1), lazy._replace(min_dirty_ratio=1.0)),
         ]
     )
-    assert found is not None
-    assert found[0] == "d"
+    assert found == ["d", "b", "a"]

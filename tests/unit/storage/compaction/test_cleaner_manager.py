@@ -1,6 +1,7 @@
 """The log cleaner inside a log manager: the events it reacts to, and the files it writes."""
 
 import errno
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -9,6 +10,7 @@ from kavka.config.topic import TopicConfig, resolve
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.clock import ManualClock
 from kavka.storage import checkpoints
+from kavka.storage.compaction.cleaner import LogCleaner
 from kavka.storage.fs import File, FileSystem
 from kavka.storage.log.compaction_bounds import Bounds
 from kavka.storage.log.log import Log
@@ -82,6 +84,56 @@ def test_logs_are_cleaned_and_the_checkpoint_survives_a_restart(
 
     disks.run(work)
     disks.run(again)
+
+
+def test_a_pass_visits_only_a_few_of_many_logs(tmp_path: Path, monkeypatch) -> None:
+    disks = Compacting(tmp_path, **{"log.cleaner.backoff.ms": "3600000"})
+    partitions = [TopicPartition("table", index) for index in range(100)]
+    visits: Counter[str] = Counter()
+
+    def count_calls(name: str) -> None:
+        method = getattr(LogCleaner, name)
+        monkeypatch.setattr(LogCleaner, name, lambda *all: visits.update([name]) or method(*all))
+
+    async def work(manager: LogManager) -> None:
+        for each in partitions:
+            fill(make(manager, disks, each), rounds=1)
+        count_calls("dirty_range")
+        count_calls("_check_retention")
+        manager.cleaner.wake()
+        await until(lambda: all(is_clean(manager, each) for each in partitions))
+
+    monkeypatch.setattr("kavka.storage.compaction.cleaner._ROUND_SECONDS", 3600)
+    disks.run(work)
+    assert 0 < visits["dirty_range"] < 30 * len(partitions)
+    assert 0 < visits["_check_retention"] < 30
+
+
+def test_slow_passes_do_not_delay_the_retention_check(tmp_path: Path, monkeypatch) -> None:
+    disks = Compacting(tmp_path, **{"log.cleaner.backoff.ms": "3600000"})
+    disks.clock = ManualClock()
+    events: list[str] = []
+
+    async def slow_pass(cleaner: LogCleaner, *arguments) -> bool:
+        events.append("pass")
+        disks.clock.advance(60)
+        return await clean(cleaner, *arguments)
+
+    async def check_retention(cleaner: LogCleaner) -> None:
+        events.append("retention")
+
+    async def work(manager: LogManager) -> None:
+        logs = [make(manager, disks, TopicPartition("table", index)) for index in range(60)]
+        for each in logs[:3]:
+            fill(each, rounds=1)
+        manager.cleaner.wake()
+        await until(lambda: events.count("pass") == 3)
+
+    clean = LogCleaner._clean
+    monkeypatch.setattr(LogCleaner, "_clean", slow_pass)
+    monkeypatch.setattr(LogCleaner, "_check_retention", check_retention)
+    disks.run(work)
+    assert "pass pass" not in " ".join(events)
 
 
 def test_a_disabled_cleaner_changes_nothing(tmp_path: Path) -> None:
