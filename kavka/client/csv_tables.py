@@ -118,11 +118,15 @@ class Table:
             strict=self._is_strict,
         )
         line = self._lines_above + 1
+        has_named_first = bool(self._header) and not self._header[0].isdecimal()
+        width = len(self._header)
         try:
             for cells in reader:
                 if self._has_ended:
                     raise TableError.at(line, tr("a quote is not closed"))
-                if any(map(str.strip, cells)) and self._is_data(line, cells):
+                # Most rows of a large file are such, and need no closer look.
+                is_plain = has_named_first and len(cells) == width and cells[0].isdecimal()
+                if is_plain or (any(map(str.strip, cells)) and self._is_data(line, cells)):
                     yield line, cells
                 line = self._lines_above + reader.line_num + 1
         except csv.Error as error:

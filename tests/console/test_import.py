@@ -1,14 +1,20 @@
 """``kavka import`` reads back what ``kavka export`` writes, and ``kavka produce`` reads files."""
 
+import errno
+import io
 import json
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from kavka.cli.commands import import_records
+from kavka.cli.records import export_reader, import_spool
 from kavka.client.admin import topics
 from kavka.client.producer import ProducerRecord
 from tests.support.admin import run_admin
@@ -95,6 +101,49 @@ def test_a_file_that_cannot_be_imported_whole_writes_nothing(
     assert "retention.ms" in kavka(broker, "import", *options, "--dry-run").stderr
     assert not kavka(broker, "import", *options, "--new-timestamps").stderr
     assert len(read(broker, target, since=START + 1)) == len(AWKWARD) + 4
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "readings"),
+    [(None, 1), ("size", 2), ("no directory", 2), ("full directory", 2), ("header name", 2)],
+)
+def test_a_file_is_parsed_once_if_its_records_can_be_kept(
+    broker: BrokerProcess, tmp_path: Path, monkeypatch, obstacle: str | None, readings: int
+) -> None:
+    class FullFile(io.BytesIO):
+        def write(self, data: bytes) -> int:
+            if self.tell():
+                raise OSError(errno.ENOSPC, "full")
+            return super().write(data)
+
+    file, target = tmp_path / "export", new_topic(broker, 1)
+    values = [f"{n:010000}" for n in range(150)]  # three requests
+    name = {"base64": "/w=="} if obstacle == "header name" else "name"
+    lines = (json.dumps({"value": each, "headers": [[name, None]]}) for each in values)
+    file.write_text("\n".join(lines))
+    reader = Mock(wraps=export_reader.read_export)
+    monkeypatch.setattr(import_records, "read_export", reader)
+    if obstacle == "size":
+        monkeypatch.setattr(import_spool, "_BYTES_MAX", 1 << 20)
+    elif obstacle == "no directory":
+        monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "missing"))
+    elif obstacle == "full directory":
+        monkeypatch.setattr(tempfile, "TemporaryFile", FullFile)
+    done = kavka(broker, "import", "--topic", target, "--input", str(file))
+    assert done.returncode == 0, done.stderr
+    assert reader.call_count == readings
+    assert [each.value.decode() for each in read(broker, target)] == values
+
+
+def test_a_fault_after_several_requests_of_records_writes_nothing(
+    broker: BrokerProcess, tmp_path: Path
+) -> None:
+    file, target = tmp_path / "values.csv", new_topic(broker, 1)
+    file.write_text("\n".join(["partition,value", *[f"0,{0:010000}"] * 150, "1,last"]))
+    done = kavka(broker, "import", "--topic", target, "--input", str(file))
+    assert done.returncode == 1
+    assert "line 152 belongs to partition 1" in done.stderr
+    assert not read(broker, target)
 
 
 def test_batches_are_split_to_fit_the_topic(broker: BrokerProcess, tmp_path: Path) -> None:

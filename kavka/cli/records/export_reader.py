@@ -14,8 +14,10 @@ import tarfile
 from base64 import b64decode
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from itertools import chain, islice
-from typing import IO, Annotated, Any, Final, Literal, NamedTuple
+from operator import itemgetter
+from typing import IO, Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -54,6 +56,13 @@ _OUTCOMES: Final[Mapping[str, Outcome | None]] = {
 }
 _CONSUME_FIELDS: Final = ("topic", "partition", "offset", "timestamp", "key", "value", "headers")
 """The first fields of every line that ``kavka consume --json`` writes, in their order."""
+_READ_CELLS: Final = (
+    "partition", "timestamp", "key", "key_encoding", "value", "value_encoding", "headers",
+    "transaction",
+)  # fmt: skip
+_SAFE_DIGITS: Final = 18  # any such number fits into 64 bits
+
+_new_record: Final = partial(tuple.__new__, ProducerRecord)  # faster than its constructor
 
 DataEncoding = Literal["text", "base64"]
 
@@ -62,7 +71,7 @@ class ExportError(ValueError):
     """A file that is not a valid export. The message gives the place and the cause."""
 
 
-class ExportedRecord(NamedTuple):
+class ExportedRecord(msgspec.Struct, gc=False):
     """A record from an export file."""
 
     partition: int | None
@@ -171,12 +180,9 @@ def _read_json_lines(
         try:
             line, encoding = _read_line(text, data_encoding)
             is_base64 = encoding == "base64"
-            record = ProducerRecord(
-                data_from_json(line.value, is_base64),
-                data_from_json(line.key, is_base64),
-                headers_from_pairs(line.headers, is_base64) if line.headers else (),
-                line.timestamp,
-            )
+            value = data_from_json(line.value, is_base64)
+            key = data_from_json(line.key, is_base64)
+            headers = headers_from_pairs(line.headers, is_base64) if line.headers else ()
         except binascii.Error:
             raise ExportError(
                 f"{place} has data that is not base64; if it is text, add --data-encoding text"
@@ -188,6 +194,7 @@ def _read_json_lines(
                 f"{place} has a topic, but not the exact form of consume --json, so its data may "
                 "be text or base64; add --data-encoding text or --data-encoding base64"
             )
+        record = _new_record((value, key, headers, line.timestamp))
         yield ExportedRecord(line.partition, record, line.transaction, place)
 
 
@@ -242,12 +249,15 @@ def _read_csv(lines: Iterable[str], warn: Warn) -> Iterator[ExportedRecord]:
                 "named value"
             )
         needed = max(index for index, name in enumerate(columns) if name in _NEEDED_CELLS) + 1
+        absent = len(columns)  # the index of an empty cell, which the padding provides
+        pick = itemgetter(*(columns.index(n) if n in columns else absent for n in _READ_CELLS))
+        padding = [""] * (absent + 1)
         for line, cells in table:
             place = f"line {line}"
             try:
                 if len(cells) < needed:
                     raise ValueError(f"it has {len(cells)} cells, and the header {len(columns)}")
-                record = _csv_record(dict(zip(columns, cells, strict=False)), place)
+                record = _csv_record(pick(cells + padding), place)
             except ValueError as error:
                 raise ExportError(f"{place} is not an exported record: {error}") from None
             yield record
@@ -255,24 +265,32 @@ def _read_csv(lines: Iterable[str], warn: Warn) -> Iterator[ExportedRecord]:
         raise ExportError(str(error)) from None
 
 
-def _csv_record(row: Mapping[str, str], place: str) -> ExportedRecord:
-    headers, transaction = row.get("headers", "").strip(), row.get("transaction", "").strip()
-    if transaction.lower() not in _OUTCOMES:
-        raise ValueError(f"{transaction!r} is not the outcome of a transaction")
-    record = ProducerRecord(
-        _cell_bytes(row, "value"),
-        _cell_bytes(row, "key"),
-        headers_from_json(headers) if headers else (),
-        _integer(row, "timestamp", INT64_MIN),
+def _csv_record(cells: tuple[str, ...], place: str) -> ExportedRecord:
+    """Return the record with the cells that ``_READ_CELLS`` names."""
+    partition, timestamp, key, key_encoding, value, value_encoding, headers, transaction = cells
+    outcome = _outcome(transaction.strip()) if transaction else None
+    record = _new_record(
+        (
+            _cell_bytes(value, value_encoding, "value"),
+            _cell_bytes(key, key_encoding, "key"),
+            headers_from_json(pairs) if (pairs := headers.strip()) else (),
+            _integer(timestamp, "timestamp", INT64_MIN),
+        )
     )
-    return ExportedRecord(
-        _integer(row, "partition", 0), record, _OUTCOMES[transaction.lower()], place
-    )
+    return ExportedRecord(_integer(partition, "partition", 0), record, outcome, place)
 
 
-def _cell_bytes(row: Mapping[str, str], name: str) -> bytes | None:
-    text = from_cell(row.get(name, ""))
-    encoding = row.get(f"{name}_encoding", "").strip().lower()
+def _outcome(text: str) -> Outcome | None:
+    if text.lower() not in _OUTCOMES:
+        raise ValueError(f"{text!r} is not the outcome of a transaction")
+    return _OUTCOMES[text.lower()]
+
+
+def _cell_bytes(cell: str, encoding: str, name: str) -> bytes | None:
+    text = from_cell(cell)
+    if encoding == "text":  # the usual case
+        return text.encode()
+    encoding = encoding.strip().lower()
     if not text and (encoding == "null" or (not encoding and name == "key")):
         return None
     if encoding in ("text", ""):
@@ -285,8 +303,10 @@ def _cell_bytes(row: Mapping[str, str], name: str) -> bytes | None:
         raise ValueError(f"the {name} is not valid base64") from None
 
 
-def _integer(row: Mapping[str, str], name: str, minimum: int) -> int | None:
-    text = row.get(name, "").strip()
+def _integer(cell: str, name: str, minimum: int) -> int | None:
+    if cell.isdecimal() and len(cell) <= _SAFE_DIGITS:  # the usual case
+        return int(cell)
+    text = cell.strip()
     if not text:
         return None
     number = whole_number(text, name)

@@ -7,7 +7,7 @@ from typing import Final
 from kavka.cli.output import format_time
 from kavka.cli.time_options import now_ms
 from kavka.runtime import times
-lazy from kavka.client.producer import ProducerRecord
+lazy from kavka.cli.records.import_spool import Batches
 
 _DEFAULT_RETENTION_HOURS: Final = 72
 _HOUR_MS: Final = 3_600_000
@@ -21,13 +21,15 @@ class Contents:
         self.sizes: Counter[int | None] = Counter()  # in bytes, by partition; None is any of them
         self.timestamps: tuple[int, int] | None = None  # the oldest and the newest
 
-    def add(self, partition: int | None, record: ProducerRecord, size: int) -> None:
-        self.count += 1
-        self.sizes[partition] += size
-        timestamp = record.timestamp
-        if timestamp is not None and timestamp >= 0:
-            oldest, newest = self.timestamps or (timestamp, timestamp)
-            self.timestamps = min(oldest, timestamp), max(newest, timestamp)
+    def add(self, batches: Batches, sizes: Mapping[int | None, int]) -> None:
+        """Add the records of one request, whose bytes are ``sizes``."""
+        self.count += sum(map(len, batches.values()))
+        self.sizes.update(sizes)
+        given = {each.timestamp for records in batches.values() for each in records}
+        timestamps = [each for each in given if each is not None and each >= 0]
+        timestamps += self.timestamps or ()
+        if timestamps:
+            self.timestamps = min(timestamps), max(timestamps)
 
 
 def doubts(contents: Contents, settings: Mapping[str, str], partition_count: int) -> list[str]:
