@@ -10,7 +10,7 @@ from kavka.runtime.thread_pool import Workers
 _OWNERS_MAX: Final = 8  # of one item; further clients share the turns of these
 
 
-class FairQueue[Item: Hashable]:
+class FairQueue[Item]:
     """A round-robin queue: each owner in turn gives up its oldest item.
 
     An item with several owners leaves the queue as soon as one of them reaches it.
@@ -60,10 +60,10 @@ class FairWorkers:
     def __init__(self, threads: Workers) -> None:
         self._threads = threads
         self._lock = Lock()
-        self._queue: FairQueue[Hashable] = FairQueue()
-        self._jobs: dict[Hashable, Callable[[], None]] = {}  # those that have not started
+        self._queue: FairQueue[object] = FairQueue()
+        self._jobs: dict[object, Callable[[], None]] = {}  # those that have not started
 
-    def submit(self, key: Hashable, owner: Hashable, job: Callable[[], None]) -> None:
+    def submit(self, key: object, owner: Hashable, job: Callable[[], None]) -> None:
         """Run ``job`` in a turn of ``owner``. No other waiting job may have the same ``key``.
 
         Raises RuntimeError if there is no thread, and none can start.
@@ -79,7 +79,7 @@ class FairWorkers:
                 self._queue.remove(key)
             raise
 
-    def share(self, key: Hashable, owner: Hashable) -> None:
+    def share(self, key: object, owner: Hashable) -> None:
         """Let a job run in a turn of ``owner`` too, unless it has started."""
         with self._lock:
             if key in self._jobs:

@@ -10,7 +10,7 @@ and aborted-transaction lookups in ``queries.py``.
 """
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from struct import Struct
 from typing import Final, Protocol
 
@@ -179,8 +179,8 @@ class Log:
         self.recovery_point = recovery_point
         self.high_watermark = log_start_offset
         self.last_flushed = clock.monotonic()  # seconds, for flush.ms
-        self.writer: int | str = topic_partition.topic
-        """The client in whose turns the log is flushed: the id of its last producer's connection.
+        self.writer: Hashable = topic_partition.topic
+        """The client in whose turns the log is flushed: the address of its last producer.
 
         Until there is one, as on a follower, the topic counts as the client.
         """
