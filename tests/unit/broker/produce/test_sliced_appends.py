@@ -15,7 +15,6 @@ from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_
 from kavka.protocol.topics import TopicPartition
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime import time_slicing
-from kavka.storage.directories.capacity import Capacity
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
 
@@ -138,7 +137,15 @@ def test_a_request_that_fits_its_turn_needs_no_task(new_topic, monkeypatch):
 
 
 @pytest.mark.parametrize("size", [100, 20_000, 100_000], ids=["small", "copied", "kept"])
-def test_pipelined_records_are_stored_whole(new_topic, size):
+def test_pipelined_records_are_stored_whole(new_topic, size, monkeypatch):
+    def reusing_the_buffer(broker, request, *arguments):
+        pending = append_later(broker, request, *arguments)
+        if len(request.body) <= k00_produce._COPIED_BYTES_MAX:
+            request.body[:] = bytes(len(request.body))
+        return pending
+
+    append_later = k00_produce._append_later
+    monkeypatch.setattr(k00_produce, "_append_later", reusing_the_buffer)
     topic = new_topic()
     for sequence in range(3):
         topic.send(NOW, sequence, size=size + sequence)
@@ -218,8 +225,9 @@ def test_the_threshold_does_not_refuse_a_part_of_a_nameless_clients_transaction(
         raise KafkaError(ErrorCode.POLICY_VIOLATION)
 
     def fill_disk():
-        monkeypatch.setattr(Capacity, "admit", refuse)
-        broker.parts.replicas.capacity.credit = 0
+        capacity = broker.parts.replicas.capacity
+        monkeypatch.setattr(type(capacity), "admit", refuse)
+        capacity.credit = 0
 
     topic = new_topic()
     after_append[15] = fill_disk
