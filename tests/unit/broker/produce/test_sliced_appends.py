@@ -88,7 +88,7 @@ def new_topic(broker):
 @pytest.fixture(autouse=True)
 def shortest_slices(monkeypatch):
     """Give the first turn ten appends, and each further one a single append."""
-    monkeypatch.setattr(k00_produce, "BUDGET_SECONDS", 0)
+    monkeypatch.setattr(k00_produce, "_APPENDS_PER_TURN", 10)
     monkeypatch.setattr(time_slicing, "SLICE_SECONDS", 0)
 
 
@@ -112,7 +112,9 @@ def after_append(broker, monkeypatch):
 
 @pytest.mark.parametrize("configs", [{}, {"compression.type": "lz4"}], ids=["as sent", "rebuilt"])
 @pytest.mark.parametrize("hours", [0, 5], ids=["no rolls", "rolls"])
-def test_other_work_runs_between_the_appends(new_topic, after_append, configs, hours):
+def test_other_work_runs_between_the_appends(new_topic, after_append, monkeypatch, configs, hours):
+    if hours:  # the rolls alone must end the turn
+        monkeypatch.setattr(k00_produce, "_APPENDS_PER_TURN", 250)
     topic = new_topic(**configs)
     for _ in range(2):
         topic.write(NOW - hours * HOUR_MS)
@@ -131,7 +133,7 @@ def test_other_work_runs_between_the_appends(new_topic, after_append, configs, h
 def test_a_request_that_fits_its_turn_needs_no_task(new_topic, monkeypatch):
     topic = new_topic()
     topic.write(NOW)
-    monkeypatch.setattr(k00_produce, "BUDGET_SECONDS", 3600)
+    monkeypatch.setattr(k00_produce, "_APPENDS_PER_TURN", 250)
     monkeypatch.setattr(k00_produce, "run_in_background", None)
     assert topic.write(NOW) == {(ErrorCode.NONE, 1)}
 
