@@ -442,6 +442,7 @@ class ProduceFastPath:
         """
         partition, acks = target.partition, self._acks
         batches, target.batches = target.batches, []
+        partition.log.writer = self._connection.address
         try:
             partition.require_leader()
             if len(batches) == 1:

@@ -462,19 +462,6 @@ class Log:
             with self.health.during("index an aborted transaction of", fatal=True):
                 segment.txn_index.append(completed)  # fatal: the marker is already in the log
 
-    def roll_for(self, header: BatchHeader) -> bool:
-        """Roll now if the leader's append of this batch would, and return whether it has rolled.
-
-        An empty segment never rolls, so a batch that is then refused causes only one roll. Raises
-        KafkaError.
-        """
-        self.health.require_online()
-        if header.size > self.config.segment_bytes:  # the append refuses it
-            return False
-        active, first = self.files.active, self.log_end_offset
-        last = first + header.last_offset_delta
-        return self._segment_for(header.size, first, last, header.max_timestamp) is not active
-
     def _segment_for(self, size: int, first: int, last: int, timestamp: int) -> Segment:
         """Return the segment for an append of ``size`` bytes, rolling a new one if necessary."""
         files = self.files

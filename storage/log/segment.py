@@ -372,12 +372,6 @@ class Segment(SegmentReader):
             self._first_timestamp = first.max_timestamp
         return self._first_timestamp
 
-    @property
-    def may_have_first_timestamp(self) -> bool:
-        """Whether there is a first batch that is not known to lack a timestamp. Reads nothing."""
-        is_unread = self._first_timestamp is None
-        return self.size > 0 and (is_unread or self.first_timestamp >= 0)
-
     def has_room(self, size: int, last_offset: int, bytes_limit: int) -> bool:
         """Return whether an append fits the size limit, the indexes and their relative offsets."""
         return (
