@@ -11,7 +11,6 @@ DEFAULTS: Final[Mapping[str, Value]] = {
     "default.replication.factor": 1,
     "group.consumer.assignment.interval.ms": 1000,
     "log.retention.hours": 168,
-    "log.validate.all.batches": True,  # Kafka has no such setting, and always does
     "max.connections.per.ip": INT_MAX,
     "message.max.bytes": 1048588,
     "num.partitions": 1,

@@ -64,9 +64,6 @@ Decoding this many records already takes seconds. The limit is needed because a 
 hundred bytes could hold 100 times as many records.
 """
 
-RECORDS_PARSED_PER_TIME_SLICE_MAX: Final = 5000
-"""Records of one Produce request that are validated before yielding to the event loop."""
-
 CONCURRENT_CONVERSIONS_MAX: Final = 2
 """Maximum concurrent batch conversions. Each needs several times the batch's decompressed size."""
 
@@ -161,7 +158,7 @@ ELEMENTS_PER_RESPONSE_MAX: Final = 10_000_000
 """Maximum array elements in a response, which may list all partitions or producers."""
 
 REQUEST_BYTES_MAX: Final = 16 * MIB
-"""Maximum size of any request except Produce, whose records are not decoded."""
+"""Maximum size of any request except Produce, whose records are checked in place."""
 
 ERROR_MESSAGE_CHARACTERS_MAX: Final = 2_000
 """Length to which error messages are truncated, so that they fit an INT16 length as UTF-8."""

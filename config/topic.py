@@ -187,8 +187,8 @@ _INTERNAL_SEGMENT_BYTES_ROW: Final[_Row] = (
 _OWN_ROWS: Final[tuple[_Row, ...]] = (
     ("encryption.enable", BOOLEAN, False, None, MEDIUM, "log.encryption.enable",
      "Encrypt new records on disk."),
-    ("validate.all.batches", BOOLEAN, False, None, MEDIUM, "log.validate.all.batches",
-     "Parse the records of every produced batch, as Kafka does."),
+    ("validate.all.batches", BOOLEAN, True, None, LOW, "log.validate.all.batches",
+     "The broker always parses the records of every produced batch."),
 )
 # fmt: on
 

@@ -21,6 +21,7 @@ from kavka.broker.security.authorization import (
 )
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import ATTRIBUTES, TRANSACTIONAL_MASK
+from kavka.protocol.records.budget import Slice
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import INTERNAL_TOPICS
 from kavka.runtime.tracebacks import without_frames
@@ -55,13 +56,15 @@ def decide(
     If ``body`` identifies topics by id, their names are filled in. The name of a topic with an
     unknown id stays empty. In a cluster, a topic without an id raises Disconnect.
     """
-    writes, unvalidated, is_cached, is_plain = _check_partitions(broker, request, body, now_ms)
-    needs_only_headers = is_plain and body.transactional_id is None
-    if needs_only_headers:
+    parsing = broker.conversions.new_slice()
+    writes, unvalidated, is_cached, is_plain = _check_partitions(
+        broker, request, body, now_ms, parsing
+    )
+    if is_plain and body.transactional_id is None:
         return writes, is_cached
     version = request.version
     if unvalidated:
-        unvalidated = validate_inline(broker, request.connection, unvalidated, now_ms, version)
+        unvalidated = validate_inline(broker, unvalidated, now_ms, version, parsing)
     is_ready = is_cached and not unvalidated
     return writes, _check_transactions(broker, body, version, writes, is_ready)
 
@@ -94,19 +97,18 @@ def _check_transactions(
 
 
 def _check_partitions(
-    broker: ProduceServices, request: "Request", body: "ProduceRequest", now_ms: int
+    broker: ProduceServices, request: "Request", body: "ProduceRequest", now_ms: int, parsing: Slice
 ) -> tuple[list[Write], list[Write], bool, bool]:
-    """Find each write's partition, and accept batches by their headers until one needs more.
+    """Find each write's partition, and accept the batches that can be stored as they were sent.
 
     The result is a plain tuple, because a named one is measurably slower. It holds:
 
     * ``writes``: one for each partition.
-    * ``unvalidated``: the writes whose header is not enough to accept them.
+    * ``unvalidated``: the writes that need more, or for which ``parsing`` had nothing left.
     * ``is_cached``: no append has to read the end of its log from the disk.
     * ``is_plain``: all batches are accepted, and none is transactional.
     """
     version = request.version
-    trusted = request.connection.trusted_records
     period = now_ms // PERIOD_MS
     writes: list[Write] = []
     unvalidated: list[Write] = []
@@ -152,9 +154,7 @@ def _check_partitions(
                 is_cached = False
             if log.config is not config:
                 config, rules = log.config, partition.append_rules
-            # An earlier batch that is still to be validated may change the connection's trust.
-            header = None if unvalidated else rules.try_fast_path(records, now_ms, version, trusted)
-            write.header = header
+            write.header = header = rules.try_fast_path(records, now_ms, version, parsing)
             if header is None:
                 unvalidated.append(write)
                 is_plain = False

@@ -319,7 +319,7 @@ class ProduceFastPath:
             headroom = quotas.headroom(self._connection, now) - self._taken_bytes
             if headroom < end - at:
                 end = at + int(max(headroom, 0))
-        trusted, max_frame = self._connection.trusted_records, self._connection.max_frame
+        budget, max_frame = self._broker.conversions.new_slice(), self._connection.max_frame
         targets, version, count = self._targets, self._version, 0
         now_ms = self._broker.clock.wall_ms()
         period = now_ms // PERIOD_MS
@@ -344,7 +344,7 @@ class ProduceFastPath:
                 records = view[stop - records_size : stop]
             else:
                 break
-            header = target.rules.try_fast_path(records, now_ms, version, trusted)
+            header = target.rules.try_fast_path(records, now_ms, version, budget)
             if header is None or (
                 header[ATTRIBUTES] > CODEC_MASK  # transactional: no other flag passes the rules
                 and not (
@@ -521,10 +521,9 @@ def enable(
     if (
         len(writes) != 1
         or writes[0].error is not None
-        or not writes[0].partition.append_rules.accepts_by_header
+        or not writes[0].partition.append_rules.stores_as_sent
         or version < FIRST_VERSION
         or not connection.allows_fast_path
-        or connection.trusted_records <= 0
     ):
         return
     path = connection.fast_path

@@ -18,6 +18,7 @@ from kavka.runtime.tracebacks import without_frames
 from kavka.storage.log.append import AppendFields
 
 if TYPE_CHECKING:
+    from kavka.broker.network.scheduler import Scheduler
     from kavka.broker.requests.conversions import Conversions
     from kavka.broker.transactions.verification import TransactionVerifier
     from kavka.config.broker import BrokerConfig
@@ -45,6 +46,7 @@ class ProduceServices(RequestServices, AuthorizerProvider, Protocol):
 
     config: "BrokerConfig"
     conversions: "Conversions"
+    scheduler: "Scheduler"
     transaction_verifier: "TransactionVerifier"
     replicas: "ReplicaManager"
     purgatory: "Purgatory"

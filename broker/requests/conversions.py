@@ -11,7 +11,7 @@ from time import sleep
 from typing import Final
 
 from kavka.config.limits import CONCURRENT_CONVERSIONS_MAX
-from kavka.protocol.records.budget import Budget, OverBudget
+from kavka.protocol.records.budget import Budget, OverBudget, Slice
 
 INLINE_BYTES_MAX: Final = 192 * 1024  # per iteration of the event loop; about 2 ms
 TRIP_SECONDS: Final = 0.02  # after which other requests get the thread
@@ -32,6 +32,10 @@ class Conversions:
         self._slots = asyncio.Semaphore(CONCURRENT_CONVERSIONS_MAX)
         self._in_threads = 0
         self._budget: Budget | None = None  # None until this iteration spends some of it
+
+    def new_slice(self) -> Slice:
+        """Return a request's own budget for parsing the batches that need no conversion."""
+        return Slice(self._in_threads > 0)
 
     def try_inline[*Arguments, T](
         self, convert: Callable[[*Arguments, Budget], T], *arguments: *Arguments

@@ -12,7 +12,6 @@ from kavka.broker.requests.request import RequestServices
 from kavka.config.dead_letters import NOT_ENABLED, NOT_ENCRYPTED
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k30015_append_dead_letters import AppendDeadLettersRequest
-from kavka.protocol.records.append_rules import ANY_COUNT
 from kavka.protocol.records.batch import read_header, set_sync_flag
 from kavka.protocol.records.validate import validate
 from kavka.replication.partitions.partition import ACKS_ALL, Partition
@@ -35,7 +34,7 @@ async def append_dead_letters(broker: AppendServices, request: AppendDeadLetters
     """Append a batch as a producer with ``acks=all`` would. Raises KafkaError."""
     records = memoryview(bytearray(request.records or b""))
     rules = _accepting(broker, request).append_rules
-    arguments = (records, rules, broker.clock.wall_ms(), _PRODUCE_VERSION, ANY_COUNT)
+    arguments = (records, rules, broker.clock.wall_ms(), _PRODUCE_VERSION)
     validated = broker.conversions.try_inline(validate, *arguments)
     if validated is None:
         validated = await broker.conversions.run(partial(validate, *arguments))

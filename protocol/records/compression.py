@@ -10,8 +10,6 @@ of that limit. Each codec library is imported on first use.
   format 0, Kafka wrongly includes the frame's magic number in the header checksum. Old clients
   expect that value, so format 0 is written with it and read without verifying it.
 * zstd: standard frames. Only for record batches, from Produce v7 and Fetch v10 on (KIP-110).
-
-Most produced batches are never decompressed. :func:`has_usual_header` selects those that must be.
 """
 
 import sys
@@ -75,12 +73,6 @@ _GZIP_CHUNK: Final = 64 * 1024  # small, because zlib copies the input that foll
 _GZIP_MAX_MEMBERS: Final = 1000
 _GZIP_DEFAULT_LEVEL: Final = 6
 _GZIP_BYTE_COST: Final = 16  # for compressing the least favourable data at the default level
-_GZIP_START: Final = b"\x1f\x8b\x08"  # the magic number and the deflate method
-
-
-def _gzip_has_usual_header(head: bytes, size: int) -> bool:
-    # Any flag but FTEXT announces further fields, or is reserved.
-    return head[:3] == _GZIP_START and head[3] <= 1
 
 
 def _gzip_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
@@ -101,7 +93,7 @@ def _gzip_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -
     total = 0
     at = 0
     for _ in range(_GZIP_MAX_MEMBERS):
-        budget.spend(BLOCK_COST)
+        budget.spend(budget.block_cost)
         stream = zlib.decompressobj(_GZIP_WBITS)
         pending: Buffer = b""
         while not stream.eof:
@@ -128,19 +120,7 @@ _XERIAL_MAGIC: Final = b"\x82SNAPPY\x00"
 _XERIAL_HEADER: Final = _XERIAL_MAGIC + b"\x00\x00\x00\x01\x00\x00\x00\x01"  # version, compatible
 _XERIAL_BLOCK: Final = 32 * 1024  # uncompressed block size, the same as in Java's writer
 _SNAPPY_MAX_RATIO: Final = 22  # a three-byte copy element yields at most 64 bytes
-_SNAPPY_FRAMING: Final = b"\xff\x06\x00\x00sNaPpY"  # snappy's own stream format; Kafka has none
 _INT32: Final = Struct(">i")
-
-
-def _snappy_has_usual_header(head: bytes, size: int) -> bool:
-    if head.startswith(_XERIAL_HEADER):
-        at = len(_XERIAL_HEADER) + _INT32.size
-        return 0 < int.from_bytes(head[at - _INT32.size : at], "big") <= size - at
-    if head.startswith((_XERIAL_MAGIC[:4], _SNAPPY_FRAMING)):
-        return False
-    declared, at = _snappy_length(head)
-    is_literal = head[at] & 3 == 0  # the first element has nothing to copy from
-    return is_literal and 0 < declared <= size * _SNAPPY_MAX_RATIO
 
 
 def _snappy_length(block: Buffer) -> tuple[int, int]:
@@ -165,8 +145,9 @@ def _snappy_compress(data: Buffer, level: int | None, magic: int, budget: Budget
     return b"".join(parts)
 
 
-def _snappy_block(block: memoryview, limit: int) -> bytes:
+def _snappy_block(block: memoryview, limit: int, budget: Budget) -> bytes:
     snappy = _untyped("snappy")
+    budget.spend(budget.block_cost)
     declared, field_size = _snappy_length(block)
     if not field_size:
         raise ValueError("a snappy block does not start with a valid length")
@@ -180,14 +161,14 @@ def _snappy_block(block: memoryview, limit: int) -> bytes:
 
 def _snappy_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     if bytes(data[:8]) != _XERIAL_MAGIC:
-        return _snappy_block(data, limit)
+        return _snappy_block(data, limit, budget)
     parts: list[bytes] = []
     total = 0
     at = 0
     while at < len(data):
-        budget.spend(BLOCK_COST)
         # the header of the first or a concatenated stream
         if bytes(data[at : at + 8]) == _XERIAL_MAGIC:
+            budget.spend(BLOCK_COST)
             at += len(_XERIAL_HEADER)
             continue
         if len(data) - at < 4:
@@ -196,7 +177,7 @@ def _snappy_decompress(data: memoryview, limit: int, magic: int, budget: Budget)
         at += 4
         if not 0 < length <= len(data) - at:
             raise ValueError("a snappy block extends past the end of its stream")
-        part = _snappy_block(data[at : at + length], limit - total)
+        part = _snappy_block(data[at : at + length], limit - total, budget)
         total += len(part)
         parts.append(part)
         at += length
@@ -208,7 +189,6 @@ def _snappy_decompress(data: memoryview, limit: int, magic: int, budget: Budget)
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_DESCRIPTOR: Final = b"\x60\x40"  # version 1, independent blocks of up to 64 KiB
 _LZ4_BLOCK: Final = 64 * 1024
-_LZ4_BLOCK_SIZES: Final = {0x40: 1 << 16, 0x50: 1 << 18, 0x60: 1 << 20, 0x70: 1 << 22}  # by BD
 _LZ4_LARGE_BLOCK_BYTE_COST: Final = 16  # a byte can yield 255, though only by a quick copy
 _LZ4_UNCOMPRESSED: Final = 1 << 31  # flag in a block's size
 _LZ4_DEFAULT_LEVEL: Final = 9  # Kafka's default level, which selects the fast compressor (KIP-390)
@@ -272,18 +252,6 @@ def _lz4_checksum_at(flags: int) -> int:
 def _lz4_is_supported(flags: int) -> bool:
     """Return whether a frame has version 1, independent blocks and no dictionary."""
     return flags & 0xE3 == 0x60
-
-
-def _lz4_has_usual_header(head: bytes, size: int) -> bool:
-    flags, block_code = head[4:6]
-    at = _lz4_checksum_at(flags)
-    first_block = int.from_bytes(head[at + 1 : at + 5], "little") & ~_LZ4_UNCOMPRESSED
-    return (
-        head[:4] == _LZ4_MAGIC
-        and _lz4_is_supported(flags)
-        and 0 < first_block <= min(_LZ4_BLOCK_SIZES.get(block_code, 0), size - at - 9)
-        and head[at] == lz4_header_checksum(head[4:at])
-    )
 
 
 def _lz4_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
@@ -355,10 +323,10 @@ def _lz4_single_block(data: memoryview) -> bytes | None:
 
 
 def _lz4_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
+    budget.spend(budget.block_cost)
     content = _lz4_single_block(data)
     if content is None:
         return _lz4_decompress_frame(data, limit, magic, budget)
-    budget.spend(BLOCK_COST)
     if len(content) > limit:
         raise _TooLarge
     return content
@@ -397,7 +365,9 @@ _ZSTD_MAX_WINDOW: Final = 1 << 27  # bytes; the default limit of the Java and C 
 _ZSTD_CHUNK: Final = 1024  # a 4-byte block can expand to 128 KiB, so a chunk yields at most 32 MiB
 _ZSTD_READ: Final = 32 * 1024  # for much more, malloc would map new memory each time
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
-_ZSTD_MAX_WINDOW_CODE: Final = 17 << 3  # the window descriptor for _ZSTD_MAX_WINDOW
+_ZSTD_BLOCK_HEADER: Final = 3  # bytes: a flag for the last block, the type, and the size
+_ZSTD_RLE: Final = 1  # the type of a block that holds one byte, and the number of its repeats
+_ZSTD_CHECKSUM: Final = 4  # bytes
 _ZSTD_DEFAULT_LEVEL: Final = 3
 _ZSTD_KEPT_CONTEXT_MAX: Final = 4 << 20  # bytes; Java's default window takes 2 MiB
 
@@ -410,19 +380,10 @@ class _ZstdContexts(threading.local):
 
     compressor: Any = None
     level = _ZSTD_DEFAULT_LEVEL  # of the compressor
-    decompressor: Any = None  # only for checking sizes
+    decompressor: Any = None  # for a limited budget
 
 
 _zstd_contexts: Final = _ZstdContexts()
-
-
-def _zstd_has_usual_header(head: bytes, size: int) -> bool:
-    descriptor = head[4]
-    if head[:4] != _ZSTD_MAGIC or descriptor & 0x0B:  # the reserved bit, or a dictionary id
-        return False
-    if descriptor & 0x20:  # a single segment: the window is the content size
-        return int.from_bytes(head[5 : 5 + (1 << (descriptor >> 6))], "little") <= _ZSTD_MAX_WINDOW
-    return head[5] <= _ZSTD_MAX_WINDOW_CODE
 
 
 def _zstd_compress(data: Buffer, level: int | None, magic: int, budget: Budget) -> bytes:
@@ -442,10 +403,11 @@ def _zstd_compress(data: Buffer, level: int | None, magic: int, budget: Budget) 
     return result
 
 
-def _zstd_check_size(data: memoryview, limit: int) -> None:
-    """Raise _TooLarge as soon as ``data`` expands to more than ``limit`` bytes.
+def _zstd_read(data: memoryview, limit: int, budget: Budget) -> bytes:
+    """Return what ``data`` expands to, or raise _TooLarge as soon as that exceeds ``limit``.
 
-    Only the library's reader stops at a size. It overlooks truncation, so its output is not used.
+    Only the library's reader stops at a size. It overlooks truncation, and its used context may
+    have a larger window than the frame declares.
     """
     import zstandard
 
@@ -454,13 +416,38 @@ def _zstd_check_size(data: memoryview, limit: int) -> None:
     if decompressor is None:
         decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
     reader = decompressor.stream_reader(data, read_across_frames=True)
+    parts: list[bytes] = []
     total = 0
     while part := reader.read(_ZSTD_READ):
+        budget.spend(budget.block_cost)
         total += len(part)
         if total > limit:
             raise _TooLarge
+        parts.append(part)
     if decompressor.memory_size() <= _ZSTD_KEPT_CONTEXT_MAX:
         idle.decompressor = decompressor
+    return b"".join(parts)
+
+
+def _zstd_is_plain(data: memoryview, content_size: int, budget: Budget) -> bool:
+    """Return whether ``data`` is exactly one whole frame, whose window holds all its content."""
+    import zstandard
+
+    if data[: len(_ZSTD_MAGIC)] != _ZSTD_MAGIC:
+        return False
+    frame = zstandard.get_frame_parameters(data)
+    if not content_size <= frame.window_size <= _ZSTD_MAX_WINDOW:
+        return False
+    end = len(data) - (_ZSTD_CHECKSUM if frame.has_checksum else 0)
+    at = zstandard.frame_header_size(data)
+    while at + _ZSTD_BLOCK_HEADER <= end:
+        budget.spend(BLOCK_COST)
+        block = int.from_bytes(data[at : at + _ZSTD_BLOCK_HEADER], "little")
+        is_last, kind, size = block & 1, block >> 1 & 3, block >> 3
+        at += _ZSTD_BLOCK_HEADER + (1 if kind == _ZSTD_RLE else size)
+        if is_last:
+            return at == end
+    return False
 
 
 def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
@@ -468,18 +455,20 @@ def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -
 
     budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
     if budget is not UNLIMITED:
-        _zstd_check_size(data, limit)
+        content = _zstd_read(data, limit, budget)
+        if _zstd_is_plain(data, len(content), budget):
+            return content
     # A used context keeps its larger window, and would accept frames that consumers cannot read.
     decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)
     parts: list[bytes] = []
     total = 0
     at = 0
     while True:
-        budget.spend(BLOCK_COST)
         stream = decompressor.decompressobj()
         while not stream.eof:
             if at >= len(data):
                 raise ValueError("the zstd stream is truncated")
+            budget.spend(budget.block_cost)
             part = stream.decompress(data[at : at + _ZSTD_CHUNK])
             at = min(at + _ZSTD_CHUNK, len(data))
             total += len(part)
@@ -503,24 +492,6 @@ _CODECS: Final[dict[int, tuple[_Compress, _Decompress]]] = {
     ZSTD: (_zstd_compress, _zstd_decompress),
 }
 _LIBRARIES: Final = {GZIP: "zlib", SNAPPY: "snappy", LZ4: "cramjam", ZSTD: "zstandard"}
-_HEADER_CHECKS: Final = {
-    GZIP: _gzip_has_usual_header,
-    SNAPPY: _snappy_has_usual_header,
-    LZ4: _lz4_has_usual_header,
-    ZSTD: _zstd_has_usual_header,
-}
-_HEAD_BYTES: Final = 20  # the checks read no further
-_SHORTEST: Final = 9  # one empty record in a raw snappy block
-
-
-def has_usual_header(codec: int, data: memoryview, at: int = 0) -> bool:
-    """Return whether the compressed ``data[at:]`` starts in a way that every consumer can read.
-
-    This takes constant time. If the result is False, only :func:`decompress` can tell whether the
-    data is valid.
-    """
-    size = len(data) - at
-    return size >= _SHORTEST and _HEADER_CHECKS[codec](data[at : at + _HEAD_BYTES].tobytes(), size)
 
 
 def compress(

@@ -1,37 +1,20 @@
 """Validation of produced records before the leader appends them.
 
 The rules are Kafka's (``ProduceRequest.validateRecords``, the structural checks of ``Log.append``,
-and ``LogValidator``), but Kavka avoids reading the records where it can. In the common case, the
-61-byte header and the checksum are enough. Individual records are parsed only in these cases:
-
-* the header's timestamps are implausible, so the max timestamp has to be recomputed;
-* the batch has more records than its connection is trusted with, or ``validate.all.batches`` is
-  set;
-* the codec's frame header is unusual, so only decompression can show that consumers can read it;
-* the topic is compacted, so every record needs a key;
-* ``message.timestamp.before.max.ms`` or ``message.timestamp.difference.max.ms`` is finite, or the
-  header's max timestamp is too far in the future;
-* the topic's ``compression.type`` differs from the batch's codec.
+and ``LogValidator``). Every record is parsed, because one that is malformed stops consumers.
 
 One pass checks the header, parses the records and, if they cannot be stored as they were sent, has
-:mod:`kavka.protocol.records.convert` rebuild them. All of this is charged to the caller's budget,
-except the header's checks and the *short scan* of a small uncompressed batch.
+:mod:`kavka.protocol.records.convert` rebuild them. All but the header's checks are charged to the
+caller's budgets.
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from itertools import islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from kavka.config.limits import CONVERTED_RECORDS_MAX
 from kavka.protocol.errors import ErrorCode, KafkaError
-from kavka.protocol.records.append_rules import (
-    ANY_COUNT,
-    DISTRUSTED,
-    FIRST_ZSTD_VERSION,
-    AppendRules,
-    has_unusual_compression,
-)
+from kavka.protocol.records.append_rules import FIRST_ZSTD_VERSION, AppendRules
 from kavka.protocol.records.batch import (
     CODEC_MASK,
     CONTROL_MASK,
@@ -48,14 +31,13 @@ from kavka.protocol.records.batch import (
     set_log_append_time,
     set_max_timestamp,
 )
-from kavka.protocol.records.budget import BATCH_COST, RECORD_COST, UNLIMITED, Budget, OverBudget
-from kavka.protocol.records.compression import ZSTD, TooLargeToParse, decompress
+from kavka.protocol.records.budget import BATCH_COST, SCANNED_BYTES_PER_COST, UNLIMITED, Budget
+from kavka.protocol.records.compression import ZSTD, decompress
 from kavka.protocol.records.crc import crc32c
 from kavka.protocol.records.record import MIN_RECORD_SIZE
 from kavka.protocol.records.record_checks import check_records, invalid, too_large, too_many_records
-
-SHORT_SCAN_BYTES: Final = 32 * 1024
-SHORT_SCAN_RECORDS: Final = 200  # about 0.2 ms of parsing
+from kavka.protocol.records.walk import Payload
+from kavka.protocol.records.walker import walker
 
 _FIRST_MAGIC_2_VERSION: Final = 3  # from this Produce version on: exactly one batch, in format 2
 _NEWER_CODES: Final = (ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE)
@@ -63,19 +45,10 @@ _NEWER_CODES: Final = (ErrorCode.INVALID_RECORD, ErrorCode.UNSUPPORTED_COMPRESSI
 _Batch = tuple[BatchHeader, memoryview]
 
 
-class ValidatedAppend:
-    """Validated record batches in writable views, ready to be assigned offsets and a leader epoch.
+class ValidatedAppend(NamedTuple):
+    """Valid batches in writable views, ready to be assigned offsets and a leader epoch."""
 
-    ``parsed`` counts the format 2 records that were parsed. ``corrected`` is set if a batch's
-    records disagreed with its header.
-    """
-
-    __slots__ = ("batches", "corrected", "parsed")
-
-    def __init__(self, batches: list[_Batch]) -> None:
-        self.batches = batches
-        self.parsed = 0
-        self.corrected = False
+    batches: list[_Batch]
 
 
 class NotAllowedInVersion(KafkaError):
@@ -140,86 +113,40 @@ def _check_header(header: BatchHeader, data: memoryview, size: int, rules: Appen
 
 
 def _validate_records(
-    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
+    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, budget: Budget, parsing: Budget
 ) -> ValidatedAppend:
-    """Validate the records of batches whose headers are valid."""
-    try:
-        if len(batches) > 1:
-            return _validate_together(batches, rules, now_ms, trusted_records, budget)
-        return _validate_each(batches, rules, now_ms, trusted_records, budget)
-    except TooLargeToParse:
-        # A batch that would be accepted later must not fail for being a connection's first.
-        if trusted_records != DISTRUSTED:
-            # The batches before it may have been corrected in place.
-            current = [(read_header(data), data) for _, data in batches]
-            with suppress(OverBudget):
-                return _validate_each(current, rules, now_ms, ANY_COUNT, Budget(0))
-        raise
+    """Parse batches whose headers are valid, and rebuild those that cannot be stored as sent.
 
-
-def _validate_together(
-    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
-) -> ValidatedAppend:
-    """Validate one partition's several batches, which only Produce v0 to v2 allow.
-
-    If one of them needs more than a short scan, none is trusted.
+    Only Produce v0 to v2 allow several batches. The limits apply to all of them together.
     """
-    budget.require_unlimited()  # each is changed in place, so the work cannot be repeated
-    with suppress(OverBudget):
-        return _validate_each(batches, rules, now_ms, trusted_records, Budget(0))
-    if sum(header.records_count for header, _ in batches) > CONVERTED_RECORDS_MAX:
-        raise too_many_records()
-    return _validate_each(batches, rules, now_ms, DISTRUSTED, budget)
-
-
-def _validate_each(
-    batches: Sequence[_Batch], rules: AppendRules, now_ms: int, trusted_records: int, budget: Budget
-) -> ValidatedAppend:
-    """Parse the batches that need it, and rebuild those that cannot be stored as they were sent.
-
-    The limits on decompression and on a short scan apply to all batches together.
-    """
-    result = ValidatedAppend([])
+    if len(batches) > 1:
+        budget.require_unlimited()  # each is changed in place, so the work cannot be repeated
+        if sum(header.records_count for header, _ in batches) > CONVERTED_RECORDS_MAX:
+            raise too_many_records()
+    validated = []
     remaining = rules.decompressed_limit
-    parsed_bytes = 0
     for header, data in batches:
         count = header.records_count
-        must_parse = (
-            count > trusted_records
-            or rules.must_parse_records(header, now_ms)
-            or has_unusual_compression(header.attributes, data)
-        )
-        if not must_parse:
-            result.batches.append(
-                _with_timestamp(header, data, header.max_timestamp, rules, now_ms)
-            )
-            continue
-
-        result.parsed += count
-        parsed_bytes += len(data)
         sent_codec = header.attributes & CODEC_MASK
         stored_codec = sent_codec if rules.codec is None else rules.codec
-        is_small = result.parsed <= SHORT_SCAN_RECORDS and parsed_bytes <= SHORT_SCAN_BYTES
-        is_short_scan = is_small and not sent_codec and not stored_codec
-        if not is_short_scan:
-            budget.spend(BATCH_COST + len(data) + count * RECORD_COST)
+        work = parsing if stored_codec == sent_codec else budget
+        scan_cost = len(data) // SCANNED_BYTES_PER_COST + count * walker.form.record_cost
+        work.spend(BATCH_COST + scan_cost)
         if count > CONVERTED_RECORDS_MAX:
             raise too_many_records()
 
-        body = data[HEADER_SIZE:]
-        payload = decompress(sent_codec, body, remaining, 2, budget) if sent_codec else bytes(body)
-        remaining = remaining - len(payload) if len(payload) < remaining else 0
-        facts = check_records(
-            payload, header, rules, now_ms, UNLIMITED if is_short_scan else budget
-        )
-        result.corrected |= facts.contradicts(header)
+        payload: Payload = data[HEADER_SIZE:]
+        if sent_codec:
+            payload = decompress(sent_codec, payload, remaining, 2, work)
+        remaining = max(remaining - len(payload), 0)
+        facts = check_records(payload, header, rules, now_ms, work)
 
         if stored_codec != sent_codec or not facts.sequential:
             from kavka.protocol.records.convert import rebuild_batch  # keeps start-up fast
 
-            header, data = rebuild_batch(header, payload, facts, stored_codec, rules, budget)
-        result.batches.append(_with_timestamp(header, data, facts.max_timestamp, rules, now_ms))
-    return result
+            header, data = rebuild_batch(header, bytes(payload), facts, stored_codec, rules, budget)
+        validated.append(_with_timestamp(header, data, facts.max_timestamp, rules, now_ms))
+    return ValidatedAppend(validated)
 
 
 def _with_timestamp(
@@ -269,8 +196,8 @@ def _validate_entries(
     rules: AppendRules,
     now_ms: int,
     produce_version: int,
-    trusted_records: int,
     budget: Budget,
+    parsing: Budget,
 ) -> ValidatedAppend:
     """Validate produced data that is not exactly one complete record batch.
 
@@ -291,7 +218,7 @@ def _validate_entries(
             _check_header(header, view, size, rules)
             batches.append((header, view))
     if len(batches) == len(entries):
-        return _validate_records(batches, rules, now_ms, trusted_records, budget)
+        return _validate_records(batches, rules, now_ms, budget, parsing)
     from kavka.protocol.records.convert import up_convert  # keeps start-up fast
 
     return ValidatedAppend([up_convert(data, entries, rules, now_ms, budget)])
@@ -302,20 +229,23 @@ def validate(
     rules: AppendRules,
     now_ms: int,
     produce_version: int,
-    trusted_records: int = ANY_COUNT,
     budget: Budget = UNLIMITED,
+    parsing: Budget | None = None,
 ) -> ValidatedAppend:
     """Validate the records that a Produce request carries for one partition.
 
     ``data`` must be writable, because a batch's timestamp and checksum are updated in place. Up to
-    Produce v2, an empty message set is valid and yields no batch. If a batch has more than
-    ``trusted_records`` records, the records are always parsed.
+    Produce v2, an empty message set is valid and yields no batch.
+
+    ``budget`` is charged for all work. If there is a separate budget for ``parsing``, that pays for
+    decompressing and parsing a batch that keeps its codec.
 
     Raises KafkaError CORRUPT_MESSAGE, INVALID_RECORD (CORRUPT_MESSAGE below Produce v3),
     MESSAGE_TOO_LARGE, INVALID_TIMESTAMP or UNSUPPORTED_COMPRESSION_TYPE. The error is a
     :class:`RecordsRejected` if individual records caused it. Raises OverBudget, with ``data``
-    unchanged, if the work exceeds ``budget``.
+    unchanged, if the work exceeds a budget.
     """
+    parsing = parsing or budget
     try:
         size = len(data)
         if size >= HEADER_SIZE and data[MAGIC_OFFSET] == 2:
@@ -323,8 +253,8 @@ def validate(
             if header.batch_length == size - LOG_OVERHEAD:
                 _check_zstd(header, produce_version)
                 _check_header(header, data, size, rules)
-                return _validate_records(((header, data),), rules, now_ms, trusted_records, budget)
-        return _validate_entries(data, rules, now_ms, produce_version, trusted_records, budget)
+                return _validate_records(((header, data),), rules, now_ms, budget, parsing)
+        return _validate_entries(data, rules, now_ms, produce_version, budget, parsing)
     except KafkaError as error:
         error.code = error_code_for_version(produce_version, error.code)
         raise

@@ -48,7 +48,6 @@ KAFKA_SETTINGS = {
 KAVKA_SETTINGS = {
     "log.initial.task.delay.ms": "86400000",
     "broker.id": "1",
-    "log.validate.all.batches": "true",  # as Kafka always does
 }
 
 

@@ -14,6 +14,7 @@ from hypothesis.stateful import (
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import Record, read_header, set_sync_flag
+from kavka.protocol.records.budget import Slice
 from kavka.protocol.records.legacy import build_message_set
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, NO_LEADER
 from kavka.replication.partitions.isr import IsrChange, StoredState
@@ -775,9 +776,9 @@ def test_a_leader_that_switches_to_a_copy_of_its_log_knows_its_own_epoch(tmp_pat
 def test_the_rules_for_records_follow_the_topics_config(tmp_path) -> None:
     partition = leader_on_disk(tmp_path)
     header, records = batch("v" * 200)
-    assert partition.append_rules.try_fast_path(records, header.max_timestamp, 9)
+    assert partition.append_rules.try_fast_path(records, header.max_timestamp, 9, Slice())
     partition.log.update_config(topic_config(max_message_bytes=100))
-    assert not partition.append_rules.try_fast_path(records, header.max_timestamp, 9)
+    assert not partition.append_rules.try_fast_path(records, header.max_timestamp, 9, Slice())
 
 
 @pytest.mark.parametrize("has_flag", [False, True], ids=["flush.messages", "sync flag"])

@@ -8,6 +8,7 @@ import threading
 import tracemalloc
 import zlib
 from contextlib import ExitStack
+from functools import partial
 from itertools import count
 
 import pytest
@@ -21,7 +22,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import PartitionProduceData, ProduceResponse
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.protocol.records import validate
-from kavka.protocol.records.append_rules import DISTRUSTED, AppendRules
+from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
     LOG_APPEND_TIME,
@@ -29,7 +30,7 @@ from kavka.protocol.records.batch import (
     assemble_batch,
     build_batch,
 )
-from kavka.protocol.records.budget import UNLIMITED, Budget, OverBudget
+from kavka.protocol.records.budget import UNLIMITED, Budget, OverBudget, Slice
 from kavka.protocol.records.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress, decompress
 from kavka.protocol.records.legacy import build_message_set
 from kavka.storage.directories.disk import WatchedPool
@@ -45,7 +46,7 @@ PARTITIONS = 3
 TOPIC_SETTINGS = (
     {},
     {"cleanup.policy": "compact"},
-    {"validate.all.batches": "true"},
+    {"message.timestamp.before.max.ms": str(1 << 50)},
     {"compression.type": "lz4"},
     {"compression.type": "uncompressed", "max.message.bytes": "5000"},
     {"compression.type": "gzip", "compression.gzip.level": "9"},
@@ -159,7 +160,7 @@ def play(broker, seed, per_request):
     results = []
     with connect(broker) as admin:
         topic = new_topic(admin, TOPIC_SETTINGS[seed % len(TOPIC_SETTINGS)])
-        for _ in range(3):  # a connection does not regain its trust
+        for _ in range(3):
             writes = [(rng.randrange(PARTITIONS), random_records(rng, version)) for _ in range(12)]
             starts = range(0, len(writes), per_request)
             with connect(broker) as client:
@@ -181,17 +182,6 @@ def test_results_and_logs_do_not_depend_on_the_budget(broker, monkeypatch, seed)
         assert play(broker, seed, per_request=6) == expected, budget
 
 
-@pytest.mark.parametrize("budget", [0, INLINE_BYTES_MAX])
-def test_a_wrong_batch_ends_the_trust_for_the_rest_of_its_request(broker, monkeypatch, budget):
-    monkeypatch.setattr(conversions, "INLINE_BYTES_MAX", budget)
-    sent = [batch(records(), LZ4, max_timestamp=-1), around(b"\xff" * 40, NONE)]
-    with connect(broker) as client:
-        topic = new_topic(client, {})
-        client.produce(topic, batch(records()))
-        client.send(request_of(topic, enumerate(sent)), 9)
-        assert [each.error_code for each in results_of(client)] == [0, ErrorCode.INVALID_RECORD]
-
-
 @pytest.mark.parametrize(("size", "expected"), [(10, 0), (20_000, 1)])
 @pytest.mark.parametrize("codec", [*CODECS, "format 1"])
 def test_a_request_makes_at_most_one_trip(broker, trips, codec, size, expected):
@@ -200,7 +190,7 @@ def test_a_request_makes_at_most_one_trip(broker, trips, codec, size, expected):
         (batch(items, codec), 9) if codec in CODECS else (build_message_set(items, 1), 2)
     )
     with connect(broker) as client:
-        topic = new_topic(client, {"cleanup.policy": "compact"})
+        topic = new_topic(client, {"compression.type": "uncompressed"})
         client.send(request_of(topic, [(0, data)] * 10), version)
         assert [each.base_offset for each in results_of(client, version)] == [*range(0, 30, 3)]
     assert trips.count(Conversions) == expected
@@ -251,7 +241,7 @@ def test_all_connections_share_the_budget_of_an_iteration(broker, monkeypatch):
     monkeypatch.setattr(validate, "check_records", noting)
     with ExitStack() as stack:
         clients = [stack.enter_context(connect(broker)) for _ in range(20)]
-        topic = new_topic(clients[0], {"cleanup.policy": "compact"})
+        topic = new_topic(clients[0], {"compression.type": "uncompressed"})
         request = request_of(topic, [(0, batch(records(1, INLINE_BYTES_MAX // 2), ZSTD))])
         for client in clients:
             client.call(request, ProduceResponse, 9)
@@ -268,7 +258,7 @@ def fits(data, **settings):
     view = memoryview(bytearray(data))
     rules = AppendRules(max_message_bytes=1 << 20, **settings)
     try:
-        validate.validate(view, rules, NOW, 2, DISTRUSTED, Budget(INLINE_BYTES_MAX))
+        validate.validate(view, rules, NOW, 2, Budget(INLINE_BYTES_MAX))
     except OverBudget:
         assert view == data
         return False
@@ -378,9 +368,9 @@ def test_a_zstd_frame_cannot_use_the_window_of_an_earlier_batch(inline):
 def test_nothing_is_converted_inline_while_a_thread_converts():
     def parsed_inline(subject, codec):
         view = memoryview(bytearray(batch(records(), codec)))
-        rules = AppendRules(max_message_bytes=1 << 20)
-        result = subject.try_inline(validate.validate, view, rules, NOW, 9, DISTRUSTED)
-        return result is not None
+        rules = AppendRules(max_message_bytes=1 << 20, codec=LZ4)
+        convert = partial(validate.validate, parsing=subject.new_slice())
+        return subject.try_inline(convert, view, rules, NOW, 9) is not None
 
     async def run():
         subject = Conversions()
@@ -390,10 +380,35 @@ def test_nothing_is_converted_inline_while_a_thread_converts():
         meanwhile = [parsed_inline(subject, codec) for codec in (LZ4, NONE)]
         may_end.set()
         await in_thread
-        assert meanwhile == [False, True]  # a short scan calls no codec
-        assert parsed_inline(subject, LZ4)
+        assert meanwhile == [True, False]  # the first is only parsed
+        assert parsed_inline(subject, NONE)
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize("codec", CODECS)
+def test_a_slice_has_few_calls_of_a_codec_while_a_thread_competes(codec):
+    view = memoryview(bytearray(batch(records(), codec)))
+    rules = AppendRules(max_message_bytes=1 << 20)
+
+    def accepted(parsing):
+        return sum(rules.try_fast_path(view, NOW, 9, parsing) is not None for _ in range(100))
+
+    assert accepted(Slice()) == 100
+    assert 0 < accepted(Slice(competes=True)) < 10
+
+
+@pytest.mark.parametrize("has_checksum", [False, True])
+@pytest.mark.parametrize("size", [10, 300_000])
+def test_a_zstd_frame_is_decompressed_once(monkeypatch, size, has_checksum):
+    data = random.Random(1).randbytes(size) + bytes(size)
+    compressor = zstandard.ZstdCompressor(write_checksum=has_checksum)
+    stream = compressor.compressobj()
+    frames = [compressor.compress(data), stream.compress(data) + stream.flush()]
+    decompress(ZSTD, frames[0], 1 << 20, budget=Slice())  # creates the context that is reused
+    monkeypatch.delattr(zstandard, "ZstdDecompressor")
+    for frame in frames:
+        assert decompress(ZSTD, frame, 1 << 20, budget=Slice()) == data
 
 
 def test_long_jobs_give_up_the_thread_between_them():

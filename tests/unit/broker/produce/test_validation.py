@@ -1,4 +1,4 @@
-"""Which produced batches are parsed in full, and what is stored of those with wrong headers."""
+"""Where produced batches are parsed, and what is stored of those with wrong headers."""
 
 import threading
 import time
@@ -9,6 +9,7 @@ from typing import Final
 import pytest
 
 from kavka.broker.embed import EmbeddedBroker
+from kavka.broker.network import scheduler
 from kavka.protocol import headers
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k00_produce import PartitionProduceData, ProduceResponse
@@ -18,13 +19,6 @@ from kavka.protocol.messages.k02_list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from kavka.protocol.messages.k44_incremental_alter_configs import (
-    AlterableConfig,
-    AlterConfigsResource,
-    IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
-)
-from kavka.protocol.records import validate
 from kavka.protocol.records.batch import (
     HEADER_SIZE,
     BatchHeader,
@@ -36,7 +30,8 @@ from kavka.protocol.records.batch import (
     read_header,
     set_sync_flag,
 )
-from kavka.protocol.records.compression import GZIP, NONE, ZSTD, compress
+from kavka.protocol.records.compression import GZIP, LZ4, NONE, SNAPPY, ZSTD, compress
+from kavka.protocol.records.walker import Walker
 from kavka.replication.partitions.partition import Partition
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
@@ -69,13 +64,13 @@ def topic(client: WireClient) -> str:
 def parsed(monkeypatch: pytest.MonkeyPatch) -> list[tuple[int, threading.Thread]]:
     """The record count of each batch that is parsed, and the thread that parses it."""
     seen = []
-    check_records = validate.check_records
+    scan = Walker.scan
 
-    def noting(payload, header, *rest):
-        seen.append((header.records_count, threading.current_thread()))
-        return check_records(payload, header, *rest)
+    def noting(self, payload, count, budget):
+        seen.append((count, threading.current_thread()))
+        return scan(self, payload, count, budget)
 
-    monkeypatch.setattr(validate, "check_records", noting)
+    monkeypatch.setattr(Walker, "scan", noting)
     return seen
 
 
@@ -123,18 +118,19 @@ def stored(client: WireClient, topic: str) -> list[BatchHeader]:
         (3, -1),
         (500, -1),
         (3, 0),
+        pytest.param(3, NOW + 1, id="plausible"),
         pytest.param(3, NOW - 1, id="before-the-first"),
         pytest.param(1, NOW + 5, id="after-the-only"),
     ],
 )
-def test_an_implausible_max_timestamp_is_recomputed(client, topic, codec, records, wrong) -> None:
-    for _ in range(2):  # so that the connection is trusted and on the fast path
+def test_a_wrong_max_timestamp_is_recomputed(client, topic, codec, records, wrong) -> None:
+    for _ in range(2):  # so that the connection is on the fast path
         assert not error_of(client, topic, batch())
     assert not error_of(client, topic, batch(records, max_timestamp=wrong, codec=codec))
     assert stored(client, topic)[-1].max_timestamp == NOW + records - 1
 
 
-def test_a_frame_that_java_cannot_read_is_rejected_on_a_trusted_connection(broker, topic) -> None:
+def test_a_frame_that_java_cannot_read_is_rejected(broker, topic) -> None:
     records = build_batch([Record(0, NOW, None, b"order " * 20_000)], base_offset=0)[HEADER_SIZE:]
     for samples, is_valid in ((frame_samples.unusual, True), (frame_samples.unreadable, False)):
         for name, codec, payload in samples(records):
@@ -221,21 +217,23 @@ def test_transactional_records_without_an_id_fail_the_whole_request(client, topi
     assert stored(client, topic) == []
 
 
-def test_a_client_that_wrote_a_wrong_header_is_never_trusted(client, topic) -> None:
-    for sent in (batch(max_timestamp=NOW), batch(), batch(), batch(max_timestamp=NOW + 1)):
-        assert not error_of(client, topic, sent)
-    assert [header.max_timestamp for header in stored(client, topic)] == [NOW + 2] * 4
+@pytest.mark.parametrize("codec", [NONE, GZIP, SNAPPY, LZ4, ZSTD])
+def test_unreadable_records_are_rejected_after_correct_batches(client, topic, codec, runs) -> None:
+    for _ in range(4):
+        assert not error_of(client, topic, batch(codec=codec))
+    assert sum(runs) >= 2
+    unreadable = with_payload(b"\xff" * 40, codec)
+    assert error_of(client, topic, unreadable) == ErrorCode.INVALID_RECORD
+    assert len(stored(client, topic)) == 4
 
 
-def test_a_rejected_first_batch_earns_no_trust(client, topic) -> None:
-    assert error_of(client, "missing", batch()) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-    assert error_of(client, topic, UNREADABLE) == ErrorCode.INVALID_RECORD
-
-
-def test_only_the_first_batches_of_a_correct_client_are_parsed(client, topic, parsed, runs) -> None:
-    for records in (1, 1, 1, 5, 5, 1, 300):
-        assert not error_of(client, topic, batch(records))
-    assert [records for records, _ in parsed] == [1, 5]
+@pytest.mark.parametrize("policy", ["delete", "compact"])
+def test_every_batch_is_parsed_once_also_on_the_fast_path(client, parsed, runs, policy) -> None:
+    client.create_topics(policy, **{"cleanup.policy": policy})
+    counts = [1, 1, 5, 5, 1, 300]
+    for records in counts:
+        assert not error_of(client, policy, batch(records))
+    assert [records for records, _ in parsed] == counts
     assert sum(runs) == 5
 
 
@@ -260,7 +258,7 @@ def test_a_batch_with_the_sync_flag_is_flushed_in_a_dead_letter_topic(broker, cl
 
 
 def test_large_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> None:
-    for sent in (batch(), batch(5000), batch(5000, codec=GZIP)):
+    for sent in (batch(10_000), batch(20_000), batch(20_000, codec=GZIP)):
         with connect(broker) as client:
             assert not error_of(client, topic, sent)
     loop_thread, *others = (thread for _, thread in parsed)
@@ -268,33 +266,33 @@ def test_large_batches_are_parsed_off_the_event_loop(broker, topic, parsed) -> N
     assert loop_thread not in others
 
 
-def test_a_request_of_many_small_batches_yields_to_the_event_loop(
-    broker, client, topic, monkeypatch
+@pytest.mark.parametrize("fields", [{}, {"codec": GZIP}, {"max_timestamp": -1}])
+def test_a_request_of_many_small_batches_takes_several_turns(
+    client, topic, monkeypatch, fields
 ) -> None:
     per_turn = [0]
-    check_records = validate.check_records
+    scan, run_slice = Walker.scan, scheduler.run_slice
 
-    def noting(payload, header, *rest):
-        if not per_turn[-1]:
-            broker.parts.loop.call_soon(per_turn.append, 0)
-        per_turn[-1] += header.records_count
-        return check_records(payload, header, *rest)
+    def noting(self, payload, count, budget):
+        per_turn[-1] += count
+        return scan(self, payload, count, budget)
 
-    monkeypatch.setattr(validate, "check_records", noting)
+    monkeypatch.setattr(Walker, "scan", noting)
+    monkeypatch.setattr(scheduler, "run_slice", lambda *a: per_turn.append(0) or run_slice(*a))
     request = produce_request(topic, b"")
-    data = PartitionProduceData(index=0, records=batch(200, max_timestamp=-1))
+    data = PartitionProduceData(index=0, records=batch(200, **fields))
     request.topic_data[0].partition_data = [data] * 100
     results = client.call(request, ProduceResponse, 9).responses[0].partition_responses
     assert [result.base_offset for result in results] == [*range(0, 20_000, 200)]
     assert sum(per_turn) == 20_000
-    assert max(per_turn) <= 5000
+    assert max(per_turn) <= 6200
 
 
-def test_a_first_batch_that_is_too_large_to_parse_is_accepted(client, topic, monkeypatch) -> None:
-    monkeypatch.setattr(validate, "CONVERTED_RECORDS_MAX", 10)
-    assert not error_of(client, topic, batch(11, codec=GZIP))
-    wrong = batch(11, codec=GZIP, max_timestamp=-1)
-    assert error_of(client, topic, wrong) == ErrorCode.MESSAGE_TOO_LARGE
+def test_a_batch_that_is_too_large_to_parse_is_rejected(client, topic) -> None:
+    too_many = with_payload(b"\x0c\0\0\0\1\1\0" * 1_000_001, ZSTD, 1_000_001)
+    too_large = with_payload(bytes(128 * 2**20 + 1), ZSTD)
+    errors = [error_of(client, topic, sent) for sent in (batch(), batch(), too_many, too_large)]
+    assert errors == [0, 0, ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.CORRUPT_MESSAGE]
 
 
 def test_batches_without_acks_are_stored_although_the_client_left(broker, client, topic) -> None:
@@ -318,13 +316,8 @@ def test_the_compression_level_of_the_topic_is_used(client, codec, low, high) ->
     assert sizes[1] < sizes[0]
 
 
-def test_all_batches_are_validated_once_the_setting_is_changed() -> None:
-    setting = AlterableConfig(name="log.validate.all.batches", config_operation=0, value="true")
-    resource = AlterConfigsResource(resource_type=4, resource_name="", configs=[setting])
-    with EmbeddedBroker() as broker, connect(broker) as client:
-        client.create_topics("t")
-        assert [error_of(client, "t", sent) for sent in (batch(), batch(), UNREADABLE)] == [0] * 3
-        request = IncrementalAlterConfigsRequest(resources=[resource])
-        assert not client.call(request, IncrementalAlterConfigsResponse, 0).responses[0].error_code
-        assert not error_of(client, "t", batch())
-        assert error_of(client, "t", UNREADABLE) == ErrorCode.INVALID_RECORD
+def test_the_settings_for_validation_are_accepted_without_effect() -> None:
+    with EmbeddedBroker({"log.validate.all.batches": "false"}) as broker, connect(broker) as client:
+        client.create_topics("t", **{"validate.all.batches": "false"})
+        errors = [error_of(client, "t", sent) for sent in (batch(), batch(), UNREADABLE)]
+    assert errors == [0, 0, ErrorCode.INVALID_RECORD]

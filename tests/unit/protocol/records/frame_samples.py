@@ -36,7 +36,7 @@ def usual(data: bytes) -> Iterator[tuple[str, int, bytes]]:
 
 
 def unusual(data: bytes) -> Iterator[tuple[str, int, bytes]]:
-    """Yield valid frames that take decompression to tell from invalid ones."""
+    """Yield valid frames that no common client writes."""
     named = io.BytesIO()
     with gzip.GzipFile("name", "wb", fileobj=named, mtime=0) as file:
         file.write(data)

@@ -1,4 +1,4 @@
-"""Tests for produce validation: error codes per version, and when records are not parsed."""
+"""Tests for produce validation: error codes per version, and the budgets."""
 
 from typing import Any
 
@@ -10,10 +10,9 @@ from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records import batch as b
-from kavka.protocol.records import validate as v
 from kavka.protocol.records.append_rules import AppendRules
 from kavka.protocol.records.batch import Record, build_batch, iter_records, read_header
-from kavka.protocol.records.budget import Budget, OverBudget
+from kavka.protocol.records.budget import Budget, OverBudget, Slice
 from kavka.protocol.records.legacy import build_message_set
 from kavka.protocol.records.record_checks import MAX_RECORD_ERRORS, RecordsRejected, check_records
 from kavka.protocol.records.validate import ValidatedAppend, validate
@@ -75,27 +74,9 @@ def stored(result: ValidatedAppend) -> list[Record]:
 def test_a_valid_batch_is_accepted_unchanged(codec: int) -> None:
     data = one(codec=codec)
     view = memoryview(bytearray(data))
-    result = validate(view, rules(), NOW, 7, budget=Budget(0))
+    result = validate(view, rules(), NOW, 7)
     ((header, batch),) = result.batches
     assert batch is view and batch == data and header == read_header(data)
-    assert not result.parsed
-
-
-def test_records_are_not_parsed_unless_needed(monkeypatch: pytest.MonkeyPatch) -> None:
-    def never(*args: object) -> None:
-        raise AssertionError("looked at records")
-
-    monkeypatch.setattr(v, "check_records", never)
-    garbage = b.assemble_batch(
-        b"\xff" * 50,
-        base_offset=0,
-        attributes=0,
-        last_offset_delta=1,
-        first_timestamp=NOW,
-        max_timestamp=NOW,
-        records_count=2,
-    )
-    assert len(check(garbage, rules(after_max_ms=1000)).batches) == 1
 
 
 # -- rules of Produce v3 and later ------------------------------------------------------------
@@ -184,8 +165,8 @@ def test_record_count_of_a_compressed_batch_is_bounded_by_the_decompression_limi
     data = patched(57, count.to_bytes(4, "big"), codec=4)
     data[23:27] = (count - 1).to_bytes(4, "big")
     fix_checksum(data)
-    assert validation_error(data, rules(decompressed_limit=6999)).code is ErrorCode.INVALID_RECORD
-    assert check(data, rules(decompressed_limit=7000)).batches
+    assert "cannot hold" in str(validation_error(data, rules(decompressed_limit=6999)))
+    assert "truncated" in str(validation_error(data, rules(decompressed_limit=7000)))
 
 
 @pytest.mark.parametrize("codec", [5, 6, 7])
@@ -251,18 +232,14 @@ def test_timestamps_outside_the_bounds_are_rejected(codec: int, version: int) ->
     assert stored(check(build_batch(good, base_offset=0, codec=codec), topic, version)) == good
 
 
-def test_future_timestamp_bound_does_not_require_parsing_records() -> None:
-    topic = rules(after_max_ms=1000)
-    header = read_header(one())
-    assert not topic.must_parse_records(header, NOW)
-    assert topic.must_parse_records(header, NOW - 1000)
+def test_only_the_records_beyond_the_future_bound_are_named() -> None:
     error = validation_error(one(), rules(after_max_ms=1))
     assert error.code is ErrorCode.INVALID_TIMESTAMP
     assert isinstance(error, RecordsRejected)
     assert [e.batch_index for e in error.record_errors] == [2]
 
 
-def test_wrong_max_timestamp_is_corrected_when_records_are_parsed() -> None:
+def test_wrong_max_timestamp_is_corrected() -> None:
     data = bytearray(build_batch(records(), base_offset=0, max_timestamp=NOW + 10_000))
     result = check(data, rules(after_max_ms=5000))
     assert result.batches[0][0].max_timestamp == NOW + 2
@@ -297,50 +274,27 @@ def test_record_errors_are_bounded() -> None:
     assert str(len(many)) in str(error)
 
 
-@pytest.mark.parametrize(
-    ("short", "long"),
-    [
-        (records(v.SHORT_SCAN_RECORDS), records(v.SHORT_SCAN_RECORDS + 1)),
-        (records(1, value=bytes(32_000)), records(1, value=bytes(v.SHORT_SCAN_BYTES))),
-    ],
-)
-def test_only_a_short_scan_needs_no_budget(short: list[Record], long: list[Record]) -> None:
-    def parsed(items: list[Record]) -> int:
-        data = memoryview(bytearray(build_batch(items, base_offset=0)))
-        return validate(data, rules(compacted=True), NOW, 8, budget=Budget(0)).parsed
-
-    assert parsed(short) == len(short)
+@pytest.mark.parametrize("codec", CODECS)
+def test_only_a_batch_that_changes_its_codec_needs_the_budget_for_conversions(codec: int) -> None:
+    data = memoryview(one(codec=codec))
+    for topic in (rules(), rules(codec=codec), rules(timestamp_type=b.LOG_APPEND_TIME)):
+        assert validate(data, topic, NOW, 8, Budget(0), Slice()).batches
     with pytest.raises(OverBudget):
-        parsed(long)
+        validate(
+            memoryview(one(codec=codec)), rules(codec=int(not codec)), NOW, 8, Budget(0), Slice()
+        )
 
 
-@pytest.mark.parametrize(("codec", "parsed"), [(0, 3), (3, 6)])
-def test_several_batches_are_all_parsed_if_one_needs_more_than_a_short_scan(
-    codec: int, parsed: int
-) -> None:
-    result = check(one() + one(codec=codec, max_timestamp=-1), version=2)
-    assert result.parsed == parsed
+@pytest.mark.parametrize("codec", [0, 3])
+def test_several_batches_are_all_parsed(codec: int) -> None:
+    result = check(one(max_timestamp=NOW) + one(codec=codec, max_timestamp=-1), version=2)
     assert [header.max_timestamp for header, _ in result.batches] == [NOW + 2] * 2
 
 
-def test_a_correction_counts_although_a_later_batch_is_compressed() -> None:
-    data = memoryview(one(max_timestamp=-1) + one(codec=3))
-    assert validate(data, rules(), NOW, 2, trusted_records=0).corrected
-
-
-def test_a_corrected_header_is_returned_although_a_later_batch_is_too_large_to_parse() -> None:
-    too_large = build_batch(records(1, value=bytes(5000)), base_offset=0, codec=3)
-    data = memoryview(one(max_timestamp=NOW + 1) + too_large)
-    result = validate(data, rules(decompressed_limit=1000), NOW, 2, trusted_records=0)
-    (header, corrected), _ = result.batches
-    assert header == read_header(corrected)
-    assert header.max_timestamp == NOW + 2
-
-
-def test_compacted_topics_reject_malformed_records() -> None:
+def test_malformed_records_are_rejected() -> None:
     data = patched(61, b"\x0b")  # the first record's length becomes negative
-    assert check(data).batches
-    assert validation_error(data, rules(compacted=True)).code is ErrorCode.INVALID_RECORD
+    assert validation_error(data).code is ErrorCode.INVALID_RECORD
+    assert rules().try_fast_path(memoryview(data), NOW, 8, Slice()) is None
 
 
 # -- compression.type -------------------------------------------------------------------------
@@ -381,7 +335,7 @@ def test_decompression_bomb_stops_at_the_limit() -> None:
 
 
 @pytest.mark.parametrize("codec", CODECS)
-def test_non_sequential_offsets_are_renumbered_when_records_are_parsed(codec: int) -> None:
+def test_non_sequential_offsets_are_renumbered(codec: int) -> None:
     gapped = [r._replace(offset=r.offset * 2) for r in records()]
     data = build_batch(gapped, base_offset=0, codec=codec, producer_id=3, base_sequence=0)
     odd = bytearray(data)
@@ -401,7 +355,6 @@ def test_rules_are_derived_from_the_topic_config() -> None:
     plain = AppendRules.of(resolve({}, broker))
     assert plain.codec is None and not plain.compacted
     assert plain.timestamp_type == b.CREATE_TIME and plain.max_message_bytes == 10485760
-    assert not plain.must_parse_records(read_header(one()), 1_500_000_000_000)
     special = AppendRules.of(
         resolve(
             {
@@ -561,7 +514,7 @@ def test_slow_path_accepts_everything_that_the_fast_path_accepts(
         fix_checksum(data)
     before = bytes(data)
     topic = rules(**settings)
-    header = topic.try_fast_path(memoryview(data), NOW, version)
+    header = topic.try_fast_path(memoryview(data), NOW, version, Slice())
     if header is not None:
         (closely,) = validate(memoryview(data), topic, NOW, version).batches
         assert closely == (header, memoryview(data))
@@ -573,4 +526,4 @@ def test_slow_path_accepts_everything_that_the_fast_path_accepts(
 def test_fast_path_accepts_a_typical_batch(codec: int, producer: dict[str, int]) -> None:
     fields = {**producer, **({"base_sequence": 0} if producer else {})}
     data = one(codec=codec, **fields)
-    assert rules().try_fast_path(memoryview(data), NOW, 8) == read_header(data)
+    assert rules().try_fast_path(memoryview(data), NOW, 8, Slice()) == read_header(data)
