@@ -9,7 +9,12 @@ RUN apt-get update \
 # Existing volumes belong to user 999. Apache's and Confluent's images call user 1000 appuser.
 RUN useradd --system --uid 999 kavka && useradd --uid 1000 appuser
 COPY image-requirements.txt /tmp/requirements.txt
-RUN pip install --no-cache-dir --no-deps -r /tmp/requirements.txt && rm /tmp/requirements.txt
+# The fast extra is left out on a platform for which it has no wheels.
+RUN grep -vE '^(llvmlite|numba|numpy)==' /tmp/requirements.txt > /tmp/required.txt \
+    && pip install --no-cache-dir --no-deps -r /tmp/required.txt \
+    && { pip install --no-cache-dir --no-deps --only-binary :all: -c /tmp/requirements.txt \
+        llvmlite numba numpy || echo "Going on without the fast extra"; } \
+    && rm /tmp/requirements.txt /tmp/required.txt
 COPY . /src
 # The install without an index fails if a dependency is not pinned, or its pin does not fit.
 RUN pip install --no-cache-dir --no-deps /src && rm -r /src \

@@ -34,7 +34,12 @@ from kavka.runtime.clock_jumps import GuardedClock
 from kavka.runtime.log_output import flush_log, print_line
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.stop_signals import StopSignals
-from kavka.runtime.supervision import FatalError, handling_fatal_errors, start_essential
+from kavka.runtime.supervision import (
+    FatalError,
+    handling_fatal_errors,
+    start_essential,
+    start_logged,
+)
 from kavka.storage.directories.meta import FATAL_SIGNAL, LogDirectoryError
 
 if TYPE_CHECKING:
@@ -269,7 +274,9 @@ async def _serve(
     held: Sequence[socket.socket],
 ) -> int | None:
     """Serve until ``stop`` is set. Return the exit status, or None if it interrupted the start."""
-    from kavka.broker.process_watch import watch_process  # an embedded broker does not need it
+    # An embedded broker needs neither of these.
+    from kavka.broker.process_watch import watch_process
+    from kavka.broker.produce.walk_compiler import compile_when_busy
 
     server = Server(config, world=World(producer_ids_from_clock=True))
     try:
@@ -306,7 +313,7 @@ async def _serve(
         if is_open_without_users(server.broker):
             facts += f" login={console.url}/login?token={STARTUP_TOKEN}"
     print_line(f"kavka is ready at {addresses} {facts}", sys.stdout)
-    tasks = [start_essential(watch_process(server))]
+    tasks = [start_essential(watch_process(server)), start_logged(compile_when_busy())]
     if while_serving is not None:
         tasks.append(start_essential(while_serving(server)))
     await _run_until(stop, server.failed.wait())

@@ -22,6 +22,7 @@ from kavka.protocol.messages.k30000_describe_statistics import (
     PartitionStatistics,
     TopicStatistics,
 )
+from kavka.protocol.records.walker import walker
 
 if TYPE_CHECKING:
     from kavka.broker.context import Broker
@@ -70,6 +71,7 @@ def _describe_broker(broker: "Broker") -> BrokerStatistics:
         apis=[_describe_api(key, counter) for key, counter in broker.apis.items() if counter.count],
         unclean_elections=broker.controller.unclean_elections,
         denials=0 if broker.authorizer is None else broker.authorizer.denials,
+        walk_state=walker.state,
     )
 
 

@@ -14,6 +14,7 @@ from kavka.protocol.schema import (
     Message,
     Struct,
     array,
+    int8,
     int16,
     int32,
     int64,
@@ -61,6 +62,7 @@ class BrokerStatistics(Struct):
     apis: list[ApiStatistics] = array(ApiStatistics)  # only APIs that received requests
     unclean_elections: int = int64()  # unclean leader elections performed by this broker
     denials: int = int64(tag=0, default=-1)  # operations that the authorizer denied
+    walk_state: int = int8(tag=1, default=-1)  # gauge: a WalkState of records/walker.py
 
 
 class PartitionStatistics(Struct):

@@ -89,6 +89,9 @@ def _gzip_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -
     import zlib
 
     budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
+    declared_size = int.from_bytes(data[-4:], "little")  # of the last member
+    if declared_size > budget.left:
+        budget.require_unlimited()  # at once, because a thread would repeat the work
     parts: list[bytes] = []
     total = 0
     at = 0
@@ -429,15 +432,13 @@ def _zstd_read(data: memoryview, limit: int, budget: Budget) -> bytes:
     return b"".join(parts)
 
 
-def _zstd_is_plain(data: memoryview, content_size: int, budget: Budget) -> bool:
-    """Return whether ``data`` is exactly one whole frame, whose window holds all its content."""
+def _zstd_window(data: memoryview, budget: Budget) -> int | None:
+    """Return the size of the window if ``data`` is exactly one whole frame, or else None."""
     import zstandard
 
-    if data[: len(_ZSTD_MAGIC)] != _ZSTD_MAGIC:
-        return False
+    if bytes(data[: len(_ZSTD_MAGIC)]) != _ZSTD_MAGIC:
+        return None
     frame = zstandard.get_frame_parameters(data)
-    if not content_size <= frame.window_size <= _ZSTD_MAX_WINDOW:
-        return False
     end = len(data) - (_ZSTD_CHECKSUM if frame.has_checksum else 0)
     at = zstandard.frame_header_size(data)
     while at + _ZSTD_BLOCK_HEADER <= end:
@@ -446,17 +447,19 @@ def _zstd_is_plain(data: memoryview, content_size: int, budget: Budget) -> bool:
         is_last, kind, size = block & 1, block >> 1 & 3, block >> 3
         at += _ZSTD_BLOCK_HEADER + (1 if kind == _ZSTD_RLE else size)
         if is_last:
-            return at == end
-    return False
+            return frame.window_size if at == end else None
+    return None
 
 
 def _zstd_decompress(data: memoryview, limit: int, magic: int, budget: Budget) -> bytes:
     import zstandard
 
-    budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
     if budget is not UNLIMITED:
+        window = _zstd_window(data, budget)
+        if window is None:  # its blocks have not been counted
+            budget.spend(len(data) * ENTROPY_CODED_BYTE_COST)
         content = _zstd_read(data, limit, budget)
-        if _zstd_is_plain(data, len(content), budget):
+        if window is not None and len(content) <= window <= _ZSTD_MAX_WINDOW:
             return content
     # A used context keeps its larger window, and would accept frames that consumers cannot read.
     decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_MAX_WINDOW)

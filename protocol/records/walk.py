@@ -1,8 +1,8 @@
 """The walk over a batch's records, which checks all their lengths and creates no objects.
 
-CPython runs these functions as they are, and numba can compile them. They may therefore use only
-integers of 64 bits, the payload, tables of integers, each other, and exceptions with constant
-messages. numba also fails on ``:=``. Call the walk through :mod:`.walker`.
+CPython runs these functions as they are, and :mod:`.compiled_walk` compiles them. They may
+therefore use only integers of 64 bits, the payload, tables of integers, each other, and exceptions
+with constant messages. numba also fails on ``:=``. Call the walk through :mod:`.walker`.
 """
 
 from typing import Final

@@ -1,6 +1,7 @@
 """The owner of the walk over produced records: the form in which it runs, and what it costs."""
 
 from collections.abc import Callable
+from enum import IntEnum
 from typing import Final, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -28,13 +29,23 @@ def _interpret_long(payload: Payload, count: int, headers_max: int) -> Summary:
 INTERPRETED: Final = Form(walk, _interpret_long, RECORD_COST, HEADER_COST)
 
 
+class WalkState(IntEnum):
+    """The progress towards the compiled form. DescribeStatistics sends these numbers."""
+
+    INTERPRETED = 0  # without the extra, or in a test's broker
+    WAITING = 1  # interpreted until the broker is busy, and the compiler has finished
+    COMPILED = 2
+    FAILED = 3  # interpreted for good
+
+
 class Walker:
     """The entrance to the walk. Any thread may use it, also while its form is replaced."""
 
-    __slots__ = ("form", "records")
+    __slots__ = ("form", "records", "state")
 
     def __init__(self) -> None:
         self.form = INTERPRETED
+        self.state = WalkState.INTERPRETED
         self.records = 0  # walked so far; threads may lose some of the count
 
     def scan(self, payload: Payload, count: int, budget: Budget) -> Summary:

@@ -11,7 +11,8 @@ from kavka.client.copy.model import CopyError
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k01_fetch import PartitionData
 from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest, AppendCopyResponse
-from kavka.protocol.records.batch import build_batch
+from kavka.protocol.records.batch import assemble_batch, build_batch
+from kavka.protocol.records.compression import NONE, ZSTD, compress
 from kavka.protocol.records.record import Record
 from tests.copying.helpers import bounds, copy, create, must, read, refusal
 from tests.support import secured
@@ -55,6 +56,33 @@ def test_only_valid_batches_at_the_log_end_are_appended(new: BrokerProcess, topi
         assert not append(wire, topic, 1, batch(1, size=17 << 20))
         assert not append(wire, topic, 2, b"".join(map(batch, range(2, 5000))))
     assert bounds(new, topic) == (0, 5000)
+
+
+@pytest.mark.parametrize(
+    ("payload", "codec", "count"),
+    [(b"\xff" * 20, NONE, 1), (b"\x0c\0\0\0\1\1\0" * 1_000_001, ZSTD, 1_000_001)],
+    ids=["malformed", "huge"],
+)
+def test_a_stored_batch_is_copied_although_a_producer_could_not_send_it(
+    old: BrokerProcess, new: BrokerProcess, topic: str, payload: bytes, codec: int, count: int
+) -> None:
+    body = compress(codec, payload)
+    times = {"first_timestamp": NOW, "max_timestamp": NOW}
+    data = assemble_batch(
+        body,
+        base_offset=0,
+        attributes=codec,
+        last_offset_delta=count - 1,
+        records_count=count,
+        **times,
+    )
+    create(old, topic)
+    with WireClient(old.port) as wire:
+        assert wire.produce(topic, data).responses[0].partition_responses[0].error_code
+        assert not append(wire, topic, 0, data)
+    copy(old, new, "--topic", topic)
+    with WireClient(new.port) as wire:
+        assert body in bytes(wire.fetch(topic, 0).responses[0].partitions[0].records)
 
 
 def test_appends_need_permissions_and_space_and_are_audited(tmp_path: Path) -> None:

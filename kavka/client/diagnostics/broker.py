@@ -23,6 +23,7 @@ from kavka.protocol.messages.k30001_describe_connections import (
     DescribeConnectionsRequest,
     DescribeConnectionsResponse,
 )
+from kavka.protocol.records.walker import WalkState
 from kavka.runtime.texts import join, tr
 
 if TYPE_CHECKING:
@@ -38,8 +39,15 @@ QUESTIONS: Final = (
     tr("Which topics have the most traffic?"),
     tr("Which clients are connected?"),
     tr("Are clients being throttled or rejected?"),
+    tr("How are produced records checked?"),
 )
-(_MACHINE, _DISKS, _REQUESTS, _TOPICS, _CLIENTS, _REFUSED) = QUESTIONS
+(_MACHINE, _DISKS, _REQUESTS, _TOPICS, _CLIENTS, _REFUSED, _RECORDS) = QUESTIONS
+_WALK_STATES: Final[dict[int, str]] = {
+    WalkState.INTERPRETED: tr("By interpreted code. With the `fast` extra, it needs less CPU"),
+    WalkState.WAITING: tr("By interpreted code, which the broker compiles once it is busy"),
+    WalkState.COMPILED: tr("By compiled code"),
+    WalkState.FAILED: tr("By interpreted code. The broker's log says why compiling it failed"),
+}
 _BUSY_PERCENT: Final = 85
 _WORKING_PERCENT: Final = 20  # of one core; a broker that uses less is nearly idle
 _MEMORY_PERCENT: Final = 90
@@ -102,6 +110,8 @@ def explain(
         tr("%(summary)s; top clients: %(clients)s", summary=text, clients=most) if most else text,
     )
     yield _check_rejections(before, now, seconds)
+    if checking := _WALK_STATES.get(now.counted.walk_state):  # older brokers do not say
+        yield CheckResult(_RECORDS, True, checking)
 
 
 def _check_machine(before: "BrokerReading", now: "BrokerReading") -> CheckResult:

@@ -13,6 +13,7 @@ from kavka.management.metrics.health import isr_targets
 from kavka.management.metrics.text_format import PrometheusWriter
 from kavka.protocol.keys import api_name
 from kavka.protocol.messages.k30000_describe_statistics import ApiStatistics, ListenerStatistics
+from kavka.protocol.records.walker import WalkState
 
 _MICROSECONDS: Final = 1_000_000
 
@@ -77,6 +78,9 @@ def write_metrics(
     ):
         writer.metric(name, "gauge", help_text, (), [((), float(value))])
     _python(writer, broker)
+    help_text = "1 if produced records are checked by compiled code, which needs the fast extra"
+    is_compiled = broker.counted.walk_state == WalkState.COMPILED
+    writer.metric("kavka_record_checks_compiled", "gauge", help_text, (), [((), int(is_compiled))])
     writer.metric(
         "kafka_log_log_size",
         kind="gauge",

@@ -24,6 +24,7 @@ EXCEPTIONS = {
     "broker/embed.py": "starts a broker, as `kavka serve` does",
     "broker/controlled_time.py": "is the event loop of a broker in a test's process",
     "broker/observer.py": "reports to the process of a sweep, and only during one",
+    "broker/produce/walk_compiler.py": "starts the compiler, and only in `kavka serve`",
     "broker/world.py": "defines the real environment",
     "broker/logging/watchdog.py": "measures the process in real time",
     "broker/cluster/stall_marker.py": "signals to systemd, and only with a real ZooKeeper",

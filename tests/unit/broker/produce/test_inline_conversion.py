@@ -411,6 +411,21 @@ def test_a_zstd_frame_is_decompressed_once(monkeypatch, size, has_checksum):
         assert decompress(ZSTD, frame, 1 << 20, budget=Slice()) == data
 
 
+def test_a_full_zstd_batch_of_librdkafka_fits_into_a_slice():
+    rng = random.Random(1)
+    items = [Record(n, NOW, None, rng.randbytes(100).hex().encode()) for n in range(4700)]
+    view = memoryview(bytearray(batch(items, ZSTD)))
+    rules = AppendRules(max_message_bytes=1 << 20)
+    assert validate.validate(view, rules, NOW, 9, Budget(0), Slice()).batches
+
+
+def test_a_gzip_batch_that_needs_a_thread_is_not_begun(monkeypatch):
+    packed = compress(GZIP, bytes(3_000_000))
+    monkeypatch.setattr(zlib, "decompressobj", lambda _: pytest.fail("decompressed"))
+    with pytest.raises(OverBudget):
+        decompress(GZIP, packed, 1 << 27, budget=Slice())
+
+
 def test_long_jobs_give_up_the_thread_between_them():
     made = []
 

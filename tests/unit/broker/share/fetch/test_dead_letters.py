@@ -19,6 +19,7 @@ from kavka.protocol.messages.k57_update_features import (
     UpdateFeaturesRequest,
     UpdateFeaturesResponse,
 )
+from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest, AppendCopyResponse
 from kavka.protocol.messages.k30015_append_dead_letters import (
     AppendDeadLettersRequest,
     AppendDeadLettersResponse,
@@ -260,13 +261,17 @@ def test_letters_without_copies_need_no_encryption(new_queue):
 def test_a_record_that_cannot_be_copied_does_not_hold_up_the_others(clock, queue):
     name = with_topic(queue, OPT_IN | {"max.message.bytes": "1000"})
     now = clock.wall_ms()
-    queue.produce(2)  # the broker parses only a connection's first batches
+    queue.produce(2)
     queue.produce(1, size=1000)
     times = {"first_timestamp": now, "max_timestamp": now}
     malformed = assemble_batch(
         b"\xff" * 20, base_offset=0, attributes=0, last_offset_delta=0, records_count=1, **times
     )
-    queue.client.produce(queue.name, malformed)
+    # Only an earlier release can have stored such a batch, or a copy of its log.
+    copy = AppendCopyRequest(
+        topic=queue.name, expected_offset=3, records=(3).to_bytes(8) + malformed[8:]
+    )
+    assert not queue.client.call(copy, AppendCopyResponse, 0).error_code
     queue.client.produce(queue.name, build_batch([Record(0, now, b"k", None)], base_offset=0))
     reject_all(queue)
     letters = letters_in(queue.client, name, 5)

@@ -1,0 +1,76 @@
+"""The walk over produced records, compiled by numba, which is imported on first use.
+
+Run as a program, this module compiles the walk into the cache directory that its argument names.
+"""
+
+import sys
+from types import FunctionType
+from typing import Any, Final
+
+from kavka.protocol.records import walk as source
+from kavka.protocol.records.walk import Payload, Summary
+from kavka.protocol.records.walker import Form
+from kavka.runtime.platform import lower_priority
+
+_RECORD_COST: Final = 8
+_HEADER_COST: Final = 3
+_NICENESS: Final = 10  # the broker may share a core with its compiler
+
+
+def compile_walk(cache: str) -> Form:
+    """Compile the walk, which *takes seconds*, or load it from the directory ``cache``.
+
+    The directory must be private, because it holds pickles, and serve only one version of Kavka.
+    """
+    import numba
+
+    config: Any = numba.config
+    config.CACHE_DIR = cache
+    config.BOUNDSCHECK = 1  # the walk relies on it, and the environment cannot override this
+    scope = _compiled_scope()
+    holding_gil = _entry(scope, "short", b"", nogil=False)
+    releasing_gil = _entry(scope, "long", memoryview(b""), nogil=True)
+
+    def walk_long(payload: Payload, count: int, headers_max: int) -> Summary:
+        view = memoryview(payload).toreadonly()  # any other type would be compiled separately
+        summary: Summary = releasing_gil(view, count, headers_max)
+        return summary
+
+    return Form(holding_gil, walk_long, _RECORD_COST, _HEADER_COST)
+
+
+def _compiled_scope() -> dict[str, Any]:
+    """Return the walk's globals, with arrays for its tables and compiled copies of its helpers."""
+    import numpy
+
+    scope = vars(source).copy()
+    for name, value in vars(source).items():
+        if isinstance(value, list):
+            scope[name] = numpy.array(value, numpy.int16)
+        elif isinstance(value, FunctionType):
+            scope[name] = _jit(FunctionType(value.__code__, scope))
+    return scope
+
+
+def _entry(scope: dict[str, Any], name: str, example: Payload, *, nogil: bool) -> Any:
+    """Return the compiled walk for payloads of the type of ``example``."""
+    copy = FunctionType(source.walk.__code__, scope)
+    copy.__qualname__ = name  # of its files in the cache
+    compiled = _jit(copy, cache=True, nogil=nogil)
+    compiled(example, 0, 0)
+    compiled.disable_compile()  # a later call must never take seconds
+    return compiled
+
+
+def _jit(function: FunctionType, **options: bool) -> Any:
+    import numba
+
+    # With its reference counting on, numba would never release the arguments of a call that raises,
+    # so each malformed batch would stay in memory.
+    njit: Any = numba.njit
+    return njit(function, _nrt=False, **options)
+
+
+if __name__ == "__main__":
+    lower_priority(_NICENESS)
+    compile_walk(sys.argv[1])
