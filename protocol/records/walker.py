@@ -10,6 +10,7 @@ from kavka.protocol.records.walk import Malformed, Payload, Summary, walk
 
 SHORT_PAYLOAD_BYTES: Final = 64 * 1024
 _LARGE_RECORD_BYTES: Final = 2048  # copying it takes as long as reading its sizes through a view
+_HEADERS: Final = 4  # an index into a Summary
 
 
 class Form(NamedTuple):
@@ -53,17 +54,19 @@ class Walker:
 
         ``budget`` is charged only for the records' headers, whose number the caller cannot know.
         """
-        walk_short, walk_long, _, header_cost = self.form
+        form = self.form
+        header_cost = form.header_cost
         try:
-            if len(payload) <= SHORT_PAYLOAD_BYTES:
-                summary = walk_short(bytes(payload), count, budget.left // header_cost)
+            if len(payload) > SHORT_PAYLOAD_BYTES:
+                summary = form.walk_long(payload, count, budget.left // header_cost)
             else:
-                summary = walk_long(payload, count, budget.left // header_cost)
+                content = payload if isinstance(payload, bytes) else payload.tobytes()
+                summary = form.walk_short(content, count, budget.left // header_cost)
         except IndexError:
             raise KafkaError(ErrorCode.INVALID_RECORD, "a record is truncated") from None
         except Malformed as error:
             raise KafkaError(ErrorCode.INVALID_RECORD, str(error)) from None
-        if headers := summary[-1]:
+        if headers := summary[_HEADERS]:
             budget.spend(headers * header_cost)  # raises if the walk has stopped early
         self.records += count
         return summary

@@ -4,8 +4,10 @@ import asyncio
 import logging
 import os
 import sys
+from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
+from urllib.request import urlopen
 
 import psutil
 import pytest
@@ -19,9 +21,8 @@ from kavka.protocol.messages.k30000_describe_statistics import (
 from kavka.protocol.records.batch import HEADER_SIZE, Record, assemble_batch, build_batch
 from kavka.protocol.records.compression import ZSTD
 from kavka.protocol.records.walker import INTERPRETED, WalkState, walker
-from tests.support.broker_process import running_broker, until, wait_for
+from tests.support.broker_process import free_port, running_broker, until, wait_for
 from tests.support.cli import kavka
-from tests.support.scale import scaled
 from tests.support.wire import WireClient
 
 pytestmark = pytest.mark.skipif(
@@ -40,8 +41,14 @@ def error_of(client, batch):
     return client.produce("t", batch, version=9).responses[0].partition_responses[0].error_code
 
 
+def metrics_of(broker):
+    with suppress(OSError), urlopen(f"{broker.console}/metrics") as response:
+        return response.read().decode()
+    return ""
+
+
 def growth_by_refusals(client, process):
-    """Return the bytes by which the broker grows while it refuses batches of 900 kB."""
+    """Return the bytes by which the broker grows while it refuses 10,000 batches of 900 kB."""
     records = (Record(n, 0, None, bytes(9000)) for n in range(100))
     payload = build_batch(records, base_offset=0)[HEADER_SIZE:]
     header = {"base_offset": 0, "attributes": 0, "first_timestamp": 0, "max_timestamp": 0}
@@ -50,17 +57,18 @@ def growth_by_refusals(client, process):
         for end in (b"", b"\x0c\0\0\0\3\1\0")  # fails in a bounds check, and in a helper
     ]
     sizes = []
-    for rounds in (10, scaled(5000, default=50)):
+    for rounds in (10, 5000):
         for batch in malformed * rounds:
             assert error_of(client, batch) == ErrorCode.INVALID_RECORD
         sizes.append(process.memory_info().rss)
     return sizes[1] - sizes[0]
 
 
+@pytest.mark.long
 def test_a_busy_broker_switches_and_refuses_batches_without_growing(tmp_path):
     records = (Record(n, 0, None, None) for n in range(RECORDS))
     batch = build_batch(records, base_offset=0, codec=ZSTD)
-    settings = {"log.retention.ms": "-1"}
+    settings = {"log.retention.ms": "-1", "management.listener": f"127.0.0.1:{free_port()}"}
     with running_broker(tmp_path / "data", settings) as broker, WireClient(broker.port) as client:
         process = psutil.Process(broker.pid)
         client.create_topics("t")
@@ -71,6 +79,7 @@ def test_a_busy_broker_switches_and_refuses_batches_without_growing(tmp_path):
             assert not error_of(client, batch)
         wait_for("the compiler", lambda: state_of(client) != WalkState.WAITING, 60)
         assert "By compiled code" in kavka(broker, "doctor", "--broker", "1").stdout, broker.log()
+        wait_for("the metric", lambda: "\nkavka_record_checks_compiled 1" in metrics_of(broker))
         assert not error_of(client, batch)
         assert growth_by_refusals(client, process) < 20 << 20
 
@@ -83,6 +92,7 @@ def caches(monkeypatch):
     monkeypatch.setattr(walk_compiler, "_start_child", lambda d: seen.append(Path(d)) or start(d))
     monkeypatch.setattr(walk_compiler, "RECORDS_BEFORE_COMPILING", 0)
     monkeypatch.setattr(walk_compiler, "_CHECK_SECONDS", 0)
+    monkeypatch.setattr(walker, "form", INTERPRETED)
     monkeypatch.setattr(walker, "state", WalkState.INTERPRETED)
     monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
     return seen
@@ -91,6 +101,18 @@ def caches(monkeypatch):
 def with_compiler(monkeypatch, code):
     command = [sys.executable, "-c", code]
     monkeypatch.setattr(walk_compiler.children, "python_command", lambda _, d: [*command, d])
+
+
+def test_the_broker_loads_what_its_child_has_written(monkeypatch, caches):
+    def load(cache):
+        return INTERPRETED._replace(record_cost=int(Path(cache, "cost").read_text()))
+
+    with_compiler(monkeypatch, "import sys; open(sys.argv[1] + '/cost', 'w').write('7')")
+    monkeypatch.setattr(walk_compiler, "compile_walk", load)
+    monkeypatch.setattr(walk_compiler.gc, "freeze", lambda: None)
+    asyncio.run(walk_compiler.compile_when_busy())
+    assert (walker.state, walker.form.record_cost) == (WalkState.COMPILED, 7)
+    assert not caches[0].exists()
 
 
 @pytest.mark.parametrize(

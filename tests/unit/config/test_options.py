@@ -294,7 +294,8 @@ def test_a_topic_setting_has_the_type_of_its_broker_setting() -> None:
             assert BROKER_OPTIONS[option.broker_key].type is option.type, option.name
     without_effect = [o.name for o in TOPIC_OPTIONS.values() if not o.effective]
     tiered = [name for name in TOPIC_OPTIONS if name.startswith(("local.", "remote."))]
-    assert without_effect == ["message.format.version", *tiered, "max.decompressed.message.bytes"]
+    validation = ["max.decompressed.message.bytes", "validate.all.batches"]
+    assert without_effect == ["message.format.version", *tiered, *validation]
 
 
 CODECS = "uncompressed, zstd, lz4, snappy, gzip, producer"
