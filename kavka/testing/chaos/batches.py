@@ -19,6 +19,13 @@ def headers(data: Any) -> Iterator[tuple[int, batch.BatchHeader]]:
                 yield position, batch.read_header(data, position)
 
 
+def records_in(data: Any) -> Iterator[Any]:
+    """Yield the records of all batches, without transaction markers. Raises KafkaError."""
+    for position, header in headers(data):
+        if not header.is_control:
+            yield from batch.iter_records(data, position, header, _BATCH_BYTES_MAX)
+
+
 def count_records(data: Any, offset: int) -> int:
     """Estimate the number of records from ``offset`` on, without transaction markers."""
     return sum(

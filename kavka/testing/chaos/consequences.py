@@ -8,6 +8,7 @@ from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.records import batch
 from kavka.protocol.topics import TopicPartition
+from kavka.testing.chaos.advice import KAFKA_PYTHON_3, KAFKAJS, LIBRDKAFKA, Application
 from kavka.testing.chaos.batches import headers
 from kavka.testing.chaos.logs import leader_log
 from kavka.testing.chaos.plan import KEEP_GROUP, OUTAGES, Event
@@ -27,12 +28,7 @@ _ENTRIES_MAX: Final = 10_000  # per table; later subjects get no explanation
 _SCANNED_BYTES: Final = 4 << 20  # per partition; events fire early
 _BATCH_BYTES_MAX: Final = 16 << 20
 _DISCONNECTS: Final = (Event.LOST_ACK, Event.LOST_WRITE, Event.LOST_END_ACK, *OUTAGES)
-_LIBRDKAFKA, _KAFKAJS, _KAFKA_PYTHON = "librdkafka", "KafkaJS", "kafka-python"
 
-_NOT_IDEMPOTENT: Final = (
-    "If the producer retried, set enable.idempotence=true.\n    Without such a setting, tolerate "
-    "duplicates, or exclude lost-ack and lost-write"
-)
 _ALSO_LOST: Final = "Other records were lost, so look into that first"
 _NEW_EPOCH: Final = "The producer sent it again under a new epoch, which no broker can recognize"
 _LIBRDKAFKA_4953: Final = (
@@ -58,18 +54,16 @@ _NO_FETCH: Final = (
 )
 _SKIPPED: Final = (
     "Group {!r} skipped what it had not processed of offsets {} to {} of {}. It rebalanced before "
-    "its first commit, so auto.offset.reset=latest applied again: set auto.offset.reset=earliest"
+    "its first commit, and so started at the end again: {}"
 )
 _REDELIVERED: Final = (
-    "Group {!r} had not committed offsets {} to {} of {}, so they were delivered again. No setting "
-    "prevents this: make the processing idempotent, or use transactions"
+    "Group {!r} had not committed offsets {} to {} of {}, so they were delivered again"
 )
 _KINDS: Final[dict[object, str]] = {
     _NO_REJOIN: CLIENT_BUG,
     _DROPPED_JOIN: CLIENT_BUG,
     _NO_FETCH: CLIENT_BUG,
     _SKIPPED: LOST,
-    _REDELIVERED: DUPLICATES,
 }
 
 
@@ -111,8 +105,8 @@ class _Reader:
 class Consequences:
     """An observer of the requests under chaos. Not thread-safe."""
 
-    def __init__(self) -> None:
-        self._libraries: dict[str, str] = {}  # by client id
+    def __init__(self, application: Application) -> None:
+        self._application = application
         self._disconnected: dict[str, None] = {}  # client ids
         self._disturbed: dict[str, None] = {}  # group ids
         self._failed_lookups: dict[str, None] = {}  # client ids, since their last AddOffsetsToTxn
@@ -121,10 +115,12 @@ class Consequences:
         self._latest_groups: dict[tuple[str, Target], str | None] = {}
         self._sending_offsets: dict[str, str] = {}  # client ids by transactional id
         self._findings: dict[tuple[object, ...], Consequence] = {}
+        self._redeliveries: dict[tuple[str, Target], tuple[str, str]] = {}  # a text and a client
 
     def forget(self) -> None:
         """Drop what has been found so far."""
         self._findings.clear()
+        self._redeliveries.clear()
         self._disconnected.clear()
         self._disturbed.clear()
         self._failed_lookups.clear()
@@ -137,14 +133,24 @@ class Consequences:
             Consequence(CLIENT_BUG, _HANG.format(name))
             for name, client in self._sending_offsets.items()
             if (client in self._disconnected or client in self._failed_lookups)
-            and self._libraries.get(client) == _LIBRDKAFKA
+            and self._application.library(client) == LIBRDKAFKA
         ]
-        return [*hanging, *self._findings.values()]
+        return [*hanging, *self._findings.values(), *self._explain_redeliveries()]
+
+    def _explain_redeliveries(self) -> Iterator[Consequence]:
+        """Add the advice only now, since a group may first commit after its redelivery."""
+        for (group, _), (text, client) in self._redeliveries.items():
+            advice = self._application.against_redelivery(group, client)
+            yield Consequence(DUPLICATES, f"{text}. {advice} (client {client!r})")
+
+    def source(self, client: str, target: Target) -> Target:
+        """Return a partition with the group for which a client reads it, if there is one."""
+        return target._replace(group=self._latest_groups.get((client, target)))
 
     def inputs(self) -> dict[Target, int]:
         """Return the end of the records that each group has received in each partition."""
         return {
-            key[1]._replace(group=self._latest_groups.get(key)): reader.sent_until
+            self.source(*key): reader.sent_until
             for key, reader in self._readers.items()
             if reader.start < reader.sent_until
         }
@@ -157,9 +163,9 @@ class Consequences:
                 continue
             if found := _first_duplicate(log, writer):
                 first, second = found
-                cause = _ALSO_LOST if has_losses else _NOT_IDEMPOTENT
+                cause = _ALSO_LOST if has_losses else self._application.against_retries(client)
                 if first.producer_id >= 0:
-                    is_known = self._libraries.get(client) == _LIBRDKAFKA
+                    is_known = self._application.library(client) == LIBRDKAFKA
                     cause = _LIBRDKAFKA_4953 if is_known else _NEW_EPOCH
                 offsets = f"at offsets {first.base_offset} and {second.base_offset}"
                 kind = CLIENT_BUG if cause is _LIBRDKAFKA_4953 else DUPLICATES
@@ -176,29 +182,22 @@ class Consequences:
         if event is Event.LOST_ACK:
             for writer, log in self._written(request):
                 writer.unacknowledged.add(log.log_end_offset)
-        elif event is Event.ILLEGAL_GENERATION and self._libraries.get(client) == _KAFKAJS:
+        elif event is Event.ILLEGAL_GENERATION and self._application.library(client) == KAFKAJS:
             group = request.body.group_id
             self._find((_NO_REJOIN, group), client, _NO_REJOIN.format(group))
 
     def on_request(self, request: ClientRequest) -> None:
         """Observe a request before the broker handles it."""
         client = request.client_id
+        library = self._application.library(client)
         if request.api == "SyncGroup":
             self._on_rebalance(client)
         match request.api:
-            case "ApiVersions" if request.targets:
-                body = request.body
-                if "rdkafka" in f"{body.client_software_name} {body.client_software_version}":
-                    _put(self._libraries, client, _LIBRDKAFKA)
-                elif body.client_software_name == _KAFKA_PYTHON:
-                    _put(self._libraries, client, _KAFKA_PYTHON)
-            case "SyncGroup" if request.targets and self._libraries.get(client) == _KAFKA_PYTHON:
+            case "SyncGroup" if request.targets and library == KAFKA_PYTHON_3:
                 text = _DROPPED_JOIN.format(request.body.group_id)
                 self._find((_DROPPED_JOIN, client), client, text)
             case "JoinGroup" if request.targets:
                 self._findings.pop((_NO_REJOIN, request.body.group_id), None)
-                if any(each.name == "RoundRobinAssigner" for each in request.body.protocols):
-                    _put(self._libraries, client, _KAFKAJS)  # it does not send its name
             case "AddOffsetsToTxn" if request.targets:
                 _put(self._sending_offsets, request.body.transactional_id, client)
                 self._failed_lookups.pop(client, None)
@@ -230,7 +229,7 @@ class Consequences:
         offset = request.fetch_offsets[target]
         if reader.group and offset < reader.sent_until and reader.committed in (None, offset):
             text = _REDELIVERED.format(reader.group, offset, reader.sent_until - 1, target)
-            self._find((_REDELIVERED, reader.group, target), request.client_id, text)
+            _put(self._redeliveries, (reader.group, target), (text, request.client_id))
             reader.group = None
         elif offset == reader.committed:
             reader.group = None
@@ -250,9 +249,7 @@ class Consequences:
 
     def _on_failed_offset_fetch(self, request: ClientRequest) -> None:
         client = request.client_id
-        connections = request.broker.network.manager.connections  # they may be older than chaos
-        software = (each.client_software for each in connections if each.client_id == client)
-        if not any("rdkafka" in each for each in software):
+        if self._application.library(client) != LIBRDKAFKA:
             return
         for group, topic, _ in request.targets:
             if topic:
@@ -299,7 +296,8 @@ class Consequences:
             self._findings.pop((_NO_FETCH, request.client_id, target.topic), None)
             reader = _put(self._readers, (request.client_id, target), _Reader(offset))
             if reader.group and reader.skips_to(offset):
-                text = _SKIPPED.format(reader.group, reader.start, offset - 1, target)
+                step = self._application.against_skipping(request.client_id)
+                text = _SKIPPED.format(reader.group, reader.start, offset - 1, target, step)
                 self._find((_SKIPPED, reader.group, target), request.client_id, text)
                 reader.group = None
             reader.lookups = None

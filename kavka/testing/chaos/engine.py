@@ -20,6 +20,7 @@ from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import operations
 from kavka.testing.brokers.expelled import ExpelledMembers
 from kavka.testing.chaos.added_partitions import AddedPartitions
+from kavka.testing.chaos.advice import Application
 from kavka.testing.chaos.consequences import DUPLICATES, LOST, Consequence, Consequences
 from kavka.testing.chaos.deliveries import Deliveries
 from kavka.testing.chaos.disruptions import Disruptions, Effect
@@ -36,8 +37,9 @@ from kavka.testing.chaos.plan import (
     Event,
     Selection,
 )
-from kavka.testing.chaos.reach import Miss, Reach, group_name
+from kavka.testing.chaos.reach import Miss, Reach, group_name, is_leaving
 from kavka.testing.chaos.rebalances import Rebalances
+from kavka.testing.chaos.registry_outage import RegistryOutage, needs_later_record
 from kavka.testing.chaos.request_faults import FAULTS, RequestFaults
 from kavka.testing.chaos.reserve import Reserve
 from kavka.testing.chaos.sessions import AbandonedSessions
@@ -84,17 +86,27 @@ class ChaosRun:
 
         self._plan = plan = ChaosPlan(seed, selection)
         self._occasions = occasions = Occasions(plan)
-        self._consequences = Consequences()
+        self._application = application = Application()
+        self._consequences = Consequences(application)
         self._losses = Losses(plan)
         self._reach = reach = Reach()
         note = self._note
         self._faults = RequestFaults(occasions, note)
+        self._registry = RegistryOutage(occasions, note)
         self._disruptions = Disruptions(plan, self._begins)
         self._sessions = AbandonedSessions(selection, expelled, is_running)
         self._history = TopicHistory(plan, lambda event, what: note(event, None, what))
         self._partitions = AddedPartitions(occasions, brokers)
         self._rebalances = rebalances = Rebalances(
-            plan, occasions, note, reach, expelled, starting_points, brokers, is_running
+            plan,
+            occasions,
+            note,
+            reach,
+            application,
+            expelled,
+            starting_points,
+            brokers,
+            is_running,
         )
         self._reserve = reserve = Reserve(plan, occasions, reach, rebalances, starting_points)
         self._outages = Outages(plan, occasions, note, reach, reserve)
@@ -133,6 +145,7 @@ class ChaosRun:
             self._first_reported = len(self._events)
             self._consequences.forget()
             self._losses.records.clear()
+            self._registry.forget()
 
     def report(self, duplicates: list[Consequence]) -> dict[str, list[str]]:
         """Return the report's sections on chaos, given the result of :meth:`duplicates`."""
@@ -169,9 +182,11 @@ class ChaosRun:
         names = map(str, sorted(fired, key=lambda each: each in _BACKGROUND))
         async with asyncio.timeout(_REPORT_SECONDS):
             outcome = await self._losses.outcome(brokers, list(dict.fromkeys(names)))
+            outcome = await self._registry.add_to(outcome, brokers)
         duplicates = await self.duplicates(brokers)
         with self._lock:
             misses = self._reach.misses() + self._partitions.misses()
+            can_aim_at_registry = needs_later_record(outcome) and self._reach.records.total() > 1
             return outcome._replace(
                 consequences=self._first_consequences(duplicates),
                 occasions=self._most_occasions(),
@@ -179,7 +194,7 @@ class ChaosRun:
                 gave_up=self._rebalances.gave_up(),
                 tried=self._reach.tried() + self._partitions.tried(),
                 missed=[each.subject for each in misses],
-                can_be_aimed=any(map(self._can_be_aimed, misses)),
+                can_be_aimed=can_aim_at_registry or any(map(self._can_be_aimed, misses)),
                 subjects=self._occasions.subjects(),
             )
 
@@ -246,8 +261,11 @@ class ChaosRun:
         """Cause the events that are due before a request, and return its fault if it gets one."""
         with self._lock:
             self._history.on_request(request)
+            self._application.on_request(request)
             self._consequences.on_request(request)
             self._reach.on_request(request)
+            if request.targets and is_leaving(request):
+                self._registry.on_leave(request.body.group_id)
             if request.api == "DeleteTopics":
                 self._partitions.forget_written()
             fault = self._outages.fault(request) or self._disruptions.fault(request)
@@ -274,6 +292,11 @@ class ChaosRun:
         for each in request.targets:
             request.broker.loop.call_soon(self._history.after_write, request.broker, each)
 
+    def fails_registry_request(self) -> bool:
+        """Return whether an application's request to the schema registry meets an outage."""
+        with self._lock:
+            return self.is_running and self._registry.fails_request()
+
     def editor(self, request: ClientRequest) -> Callable[[Any], None] | None:
         """Return a function that must change the response to a request, if there is one."""
         with self._lock:
@@ -285,6 +308,7 @@ class ChaosRun:
             case "Produce" | "Fetch" if request.targets and getattr(request.body, "acks", 1) != 0:
                 if request.api == "Fetch":
                     self._rebalances.before_fetch(request)
+                    self._registry.on_fetch(request)
                     for each in request.targets:
                         self._losses.on_read(each.topic, READ_BY_CONSUMER)
                     if self._partitions.must_refresh(request):
@@ -313,7 +337,10 @@ class ChaosRun:
 
     def _on_delivery(self, request: ClientRequest, records: dict[Target, Any]) -> None:
         for target, data in records.items():
-            self._losses.on_delivery(target, request.fetch_offsets[target])
+            offset = request.fetch_offsets[target]
+            source = self._consequences.source(request.client_id, target)
+            self._losses.on_delivery(target, offset)
+            self._registry.on_delivery(source, offset, data)
             self._consequences.on_delivery(request, target, data)
             self._reach.on_delivery(request, target, data)
         for topic in {each.topic for each in records}:

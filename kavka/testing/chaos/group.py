@@ -20,6 +20,7 @@ class Group:
 
     def __init__(self) -> None:
         self.readers: set[tuple[str, str | None]] = set()  # (client id, topic)
+        self.is_classic = True  # as opposed to KIP-848
         self.has_records = False
         self.has_left = False  # since the latest sign of a member
         self.was_running = False  # when chaos began, and ever since
@@ -35,6 +36,13 @@ class Group:
     def topics(self) -> set[str | None]:
         """The topics that the group reads."""
         return {topic for _, topic in self.readers}
+
+    @property
+    def heartbeat_setting(self) -> str:
+        """The setting for the time between the heartbeats of the group's members."""
+        if self.is_classic:
+            return "heartbeat.interval.ms"
+        return "the broker's group.consumer.heartbeat.interval.ms"
 
     def schedule(self, event: Event) -> bool:
         """Schedule an event, unless the group has had it or awaits one. Return whether it was."""

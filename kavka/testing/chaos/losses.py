@@ -1,5 +1,6 @@
 """Records that chaos kept out of the log, and whether the application went on without them."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -21,6 +22,13 @@ if TYPE_CHECKING:
 INPUT_COMMITTED: Final = "the offsets of its input were committed"
 READ_BY_TEST: Final = "the test got as far as reading the topic"
 READ_BY_CONSUMER: Final = "a consumer went on reading the topic"
+
+CHECK_WRITES: Final = "Check each write's result"
+WRITE_ERRORS: Final = re.compile(
+    r"INVALID_RECORD|InvalidRecord|failed to validate record|failed the validation|_MSG_TIMED_OUT"
+    r"|Message timed out|KafkaTimeoutError|NotLeader|NOT_LEADER|kafka\.errors\.UnknownError"
+)
+"""The clients' words for ``refused-write`` and ``write-timeout``."""
 
 _LOSSES_MAX: Final = 100
 _STORED_MAX: Final = 100_000  # events fire early
@@ -118,7 +126,7 @@ class Losses:
             found = ChaosOutcome([str(loss.event)], _never_stored(topic, loss), is_final)
             if not loss.inputs and loss.missed:
                 return found._replace(ignored=loss.missed)
-            if loss.inputs and await _are_committed(brokers, loss.inputs):
+            if loss.inputs and await are_committed(brokers, loss.inputs):
                 return found._replace(ignored=INPUT_COMMITTED)
         return found
 
@@ -127,7 +135,8 @@ def _never_stored(topic: str, loss: _Loss) -> str:
     return f"A record for topic {topic!r} was never stored ({loss.event})"
 
 
-async def _are_committed(brokers: Sequence["Broker"], inputs: Mapping[Target, int]) -> bool:
+async def are_committed(brokers: Sequence["Broker"], inputs: Mapping[Target, int]) -> bool:
+    """Return whether each group has committed a partition up to the given offset."""
     for (group, topic, index), end in inputs.items():
         offsets = await operations.group_offsets(brokers, group, topic) if group else []
         if not any(

@@ -26,6 +26,7 @@ SLOW_ACK_SECONDS: Final = 2.5
 SLOW_JOIN_SECONDS: Final = 3.0
 LONG_OUTAGE_SECONDS: Final = 65.0  # longer than Java's default.api.timeout.ms and max.block.ms
 REFUSAL_SECONDS: Final = 5.0  # at 8 s, a correct application on kafka-go gives up
+REGISTRY_OUTAGE_SECONDS_MAX: Final = 8.0  # Confluent's clients retry for up to 7 s
 _LATE_SECONDS: Final = (0.0, 0.0, 0.15, 0.3)
 _TURNS: Final = (1, 1, 1, 2, 2, 3, 4, 6)  # mostly early, since a short test sends few requests
 _EARLIER_TURNS: Final = (1, 1, 1, 1, 2, 3)
@@ -68,6 +69,7 @@ class Event(Enum):
     ADD_PARTITIONS = 0.3, "A partition was added to {}"
     LONG_OUTAGE = 0.0, "{} closed its connections and served nothing for 65 s"
     REFUSED_CONNECTIONS = 0.0, "{} closed its connections and refused new ones for 5 s"
+    REGISTRY_OUTAGE = 0.0, "The schema registry answered with status 503 for 2 to 8 s"
 
     def __str__(self) -> str:
         return self.name.lower().replace("_", "-")
@@ -110,7 +112,7 @@ OUTAGES: Final = {
 }
 """The events in which a broker serves nothing, and their seconds."""
 
-AIMABLE: Final = (*AT_COMMIT, *OUTAGES, Event.NO_LEADER)
+AIMABLE: Final = (*AT_COMMIT, *OUTAGES, Event.NO_LEADER, Event.REGISTRY_OUTAGE)
 """The events that can wait for a consumer that has work."""
 
 _AT_FIRST: Final = (Event.SLOW_JOIN, Event.UNKNOWN_TOPIC)  # only new groups and topics have these
@@ -120,6 +122,11 @@ _ONE_OCCASION: Final = frozenset(
 )
 """The events that apply from the start of a run, or not at all."""
 
+NEED_NO_CLIENT: Final = frozenset(
+    {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.ADD_PARTITIONS}
+)
+"""The events for which the records that a test seeds are an occasion."""
+
 _OPTIONAL: Final = frozenset(
     {Event.WRITE_TIMEOUT, Event.REFUSED_WRITE, Event.RESTART, Event.NO_LEADER, Event.UNKNOWN_TOPIC}
     | {Event.LOG_START, Event.OFFSET_GAPS, Event.OUT_OF_RANGE, Event.OFFSETS_EXPIRED}
@@ -127,8 +134,11 @@ _OPTIONAL: Final = frozenset(
 )
 """The events that a correct test can notice. They are off unless selected."""
 
-_ONLY_BY_NAME: Final = (Event.LONG_OUTAGE, Event.REFUSED_CONNECTIONS)
-"""The events that can outlast the waits of a correct test or client. ``all`` leaves them out."""
+_ONLY_BY_NAME: Final = (Event.LONG_OUTAGE, Event.REFUSED_CONNECTIONS, Event.REGISTRY_OUTAGE)
+"""The events that can outlast a correct test or client. A seed's ``all`` leaves them out."""
+
+_SWEEP_DEFAULTS: Final = (Event.REFUSED_WRITE, Event.REGISTRY_OUTAGE)
+"""The events that a sweep adds to the default ones. A correct application may stop at them."""
 
 
 def parse_event(text: str) -> tuple[Event, int | None]:
@@ -221,10 +231,16 @@ class Selection(NamedTuple):
         is_default = not self.events and event not in _OPTIONAL
         return is_default or ALL in self.events
 
+    def sweeps(self, event: Event) -> bool:
+        """Return whether a sweep tries an event."""
+        has_defaults = not self.events or ALL in self.events
+        is_added = has_defaults and event in _SWEEP_DEFAULTS and str(event) not in self.exclude
+        return is_added or self.allows(event)
+
     def single_runs(self, occasions: Mapping[str, int], depth: int) -> list[str]:
         """Name the runs of a sweep, given how many occasions each event had in the test."""
         runs = []
-        for event in filter(self.allows, Event):
+        for event in filter(self.sweeps, Event):
             if occasion := self.named_events().get(event):
                 runs.append(f"{event}@{occasion}")
                 continue

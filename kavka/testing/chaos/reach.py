@@ -25,10 +25,9 @@ _NO_WORK: Final = (
     "The consumer got no new records after the event. Write more input after the first result, and "
     "wait for its result too"
 )
-_LAST_COMMIT: Final = (
-    "Only the consumer's last commit met the event. Give it at least two records, and let it "
-    "commit at least every 5 s"
-)
+_LAST_COMMIT: Final = "Only the consumer's last commit met the event. {} commit at least every 5 s"
+_FEW_RECORDS: Final = _LAST_COMMIT.format("Give it at least two records, and let it")
+_FEW_COMMITS: Final = _LAST_COMMIT.format("Let it")
 LEFT_GROUP: Final = (
     "The consumer left its group after the event, and another one went on. If that is how the "
     "application recovers, it has passed. If that was the next test, give each test its own group"
@@ -94,7 +93,7 @@ class Reach:
         """Observe a request, before its own events."""
         if not request.targets:
             return
-        if request.api == "LeaveGroup" or getattr(request.body, "member_epoch", 0) < 0:
+        if is_leaving(request):
             self._on_leave(group_name(request.body.group_id), request.client_id)
         elif request.api in _READER_APIS:
             for group, topic, _ in request.targets:
@@ -170,8 +169,9 @@ class Reach:
         for event in fired.intersection(_SHARED):
             advice |= {(name, event): _USED_UP for name in self.records}
         for name, events in self._met.items():
+            at_commit = _FEW_COMMITS if self.records[name] > 1 else _FEW_RECORDS
             for event in events:
-                advice[name, event] = _LAST_COMMIT if event in AT_COMMIT else _NO_WORK
+                advice[name, event] = at_commit if event in AT_COMMIT else _NO_WORK
         for (name, event), text in (advice | self._obstacles).items():
             if not self._met.get(name, {}).get(event):
                 yield Miss(event, name, text)
@@ -188,6 +188,11 @@ class Reach:
         for (client, _), names in self._groups.items():
             if client == client_id:
                 names.discard(name)
+
+
+def is_leaving(request: ClientRequest) -> bool:
+    """Return whether a member leaves its group with a request that has targets."""
+    return request.api == "LeaveGroup" or getattr(request.body, "member_epoch", 0) < 0
 
 
 def group_name(group: str) -> str:

@@ -8,6 +8,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.brokers import events, guest
 from kavka.testing.brokers.expelled import ExpelledMembers
+from kavka.testing.chaos.advice import Application
 from kavka.testing.chaos.group import Group
 from kavka.testing.chaos.holdback import NOTICE_SECONDS
 from kavka.testing.chaos.logs import end_offsets, leader_log
@@ -26,16 +27,15 @@ _GUEST_SECONDS: Final = 1.5  # longer than a stall
 _STARTS_MAX: Final = 3  # with an early rebalance, for each group; a supervisor may go on forever
 _ENDED_FIRST: Final = (
     "The test ended before its consumer's next heartbeat. Let it read all records that it writes, "
-    "and keep heartbeat.interval.ms at 3000 or less"
+    "and keep {} at 3000 or less"
 )
-STARTS_AT_END: Final = (
+_STARTS_AT_END: Final = (
     "The consumer starts at the end of its topic, so it would skip records that wait for a "
-    "rebalance. Set auto.offset.reset=earliest, or write more input after the first result"
+    "rebalance. Either {}, or write more input after the first result"
 )
 _GAVE_UP: Final = (
     "The test stopped waiting while a rebalance kept records from group {!r}. Wait for up to 15 s, "
-    "or lower heartbeat.interval.ms. If the test did wait that long, its consumer has quit in the "
-    "rebalance"
+    "or lower {}. If the test did wait that long, its consumer has quit in the rebalance"
 )
 
 
@@ -48,6 +48,7 @@ class Rebalances:
         occasions: Occasions,
         note: Note,
         reach: Reach,
+        application: Application,
         expelled: ExpelledMembers,
         starting_points: StartingPoints,
         brokers: Callable[[], Sequence["Broker"]],
@@ -58,6 +59,7 @@ class Rebalances:
         self._occasions = occasions
         self._note = note
         self._reach = reach
+        self._application = application
         self._expelled = expelled
         self._starting_points = starting_points
         self._brokers = brokers
@@ -91,8 +93,12 @@ class Rebalances:
         """Describe a group that has stopped waiting for its records, or return ""."""
         for name, group in self.groups.items():
             if group.holdback is not None and group.holdback.has_given_up():
-                return _GAVE_UP.format(name)
+                return _GAVE_UP.format(name, group.heartbeat_setting)
         return ""
+
+    def starts_at_end(self, client_id: str) -> str:
+        """Say why no records are held back for a consumer that starts at the end of its topic."""
+        return _STARTS_AT_END.format(self._application.against_skipping(client_id))
 
     # -- requests -------------------------------------------------------------------------------
 
@@ -102,6 +108,8 @@ class Rebalances:
             if name is None or not self._occasions.count("groups", name):
                 continue
             group = self.groups.setdefault(name, Group())
+            if request.api in ("SyncGroup", "Heartbeat", "ConsumerGroupHeartbeat"):
+                group.is_classic = request.api != "ConsumerGroupHeartbeat"
             # Consumers with a manual assignment and admin clients fetch offsets too.
             if request.api != "OffsetFetch" and len(group.readers) < SUBJECTS_MAX:
                 group.readers.add((request.client_id, topic))
@@ -215,11 +223,12 @@ class Rebalances:
                 if not (is_reading and is_undisturbed and is_occasion):
                     continue
                 if self._starting_points.would_skip(request.client_id, targets):
-                    self._reach.explain(event, group_name(name), STARTS_AT_END)
+                    advice = self.starts_at_end(request.client_id)
                 else:
-                    self._reach.explain(event, group_name(name), _ENDED_FIRST)
+                    advice = _ENDED_FIRST.format(group.heartbeat_setting)
                     group.hold_back(event)
                     is_held = True
+                self._reach.explain(event, group_name(name), advice)
         return is_held
 
     def must_end_empty(self, request: ClientRequest, targets: list[Target], waited: float) -> bool:

@@ -10,9 +10,15 @@ from typing import Final
 
 from kavka.runtime.clock import real_monotonic
 from kavka.testing.chaos.occasions import SUBJECTS_MAX, Occasions
-from kavka.testing.chaos.plan import AT_COMMIT, OUTAGES, ChaosPlan, Event
+from kavka.testing.chaos.plan import (
+    AT_COMMIT,
+    OUTAGES,
+    REGISTRY_OUTAGE_SECONDS_MAX,
+    ChaosPlan,
+    Event,
+)
 from kavka.testing.chaos.reach import Reach, group_name
-from kavka.testing.chaos.rebalances import STARTS_AT_END, Rebalances
+from kavka.testing.chaos.rebalances import Rebalances
 from kavka.testing.messages.starting_points import StartingPoints
 from kavka.testing.messages.targets import ClientRequest, Target
 
@@ -20,7 +26,7 @@ _WAIT_SECONDS: Final = 6.5  # longer than the default auto.commit.interval.ms
 _NOTICE_SECONDS: Final = 1.0  # for an application to act on a failed commit
 _RECOVERY_SECONDS: Final = 3.0  # for a client to rejoin or reconnect
 _LONG_RECOVERY_SECONDS: Final = 15.0  # longer than librdkafka's reconnect.backoff.max.ms
-_KEEP_POSITION: Final = (Event.COMMIT_ERROR, *OUTAGES)
+_KEEP_POSITION: Final = (Event.COMMIT_ERROR, Event.REGISTRY_OUTAGE, *OUTAGES)
 
 
 class Reserve:
@@ -63,7 +69,7 @@ class Reserve:
         may_lose_position = event not in _KEEP_POSITION
         if may_lose_position and self._starting_points.would_skip(request.client_id, targets):
             for name in due:
-                self._reach.explain(event, name, STARTS_AT_END)
+                self._reach.explain(event, name, self._rebalances.starts_at_end(request.client_id))
             return False
         for name in due:
             self._begin_wait(event, name)
@@ -98,6 +104,8 @@ class Reserve:
         return is_group and self._occasions.so_far(event, consumer) + 1 == self._turn
 
     def _is_due_for_outage(self, event: Event, consumer: str) -> bool:
+        if event is Event.REGISTRY_OUTAGE:  # there is only one
+            return not self._held_until
         # A test that waits for one long outage would not wait for a second.
         is_spent = event is Event.LONG_OUTAGE and bool(self._held_until)
         if event not in OUTAGES or is_spent or self._reach.has_met(event, consumer):
@@ -105,7 +113,9 @@ class Reserve:
         return self._occasions.count("deliveries", consumer) == self._turn
 
     def _begin_wait(self, event: Event, consumer: str) -> None:
-        if event in OUTAGES and self._is_control:
+        if event is Event.REGISTRY_OUTAGE:
+            seconds = REGISTRY_OUTAGE_SECONDS_MAX + _NOTICE_SECONDS
+        elif event in OUTAGES and self._is_control:
             backoff = min(OUTAGES[event], _LONG_RECOVERY_SECONDS)  # it doubles during the outage
             seconds = OUTAGES[event] + max(backoff, _RECOVERY_SECONDS)
         else:

@@ -96,6 +96,9 @@ class ChaosOutcome(NamedTuple):
     missed: Sequence[str] = ()  # names the consumers and topics that ``untried`` is about
     can_be_aimed: bool = False  # a run that holds records back could try what is untried
     subjects: int = 0  # the most topics, groups or producers at which one event had an occasion
+    undecoded: str = ""  # describes the records that met an outage of the schema registry
+    skipped: str = ""  # shows that their consumer went on without them
+    was_retried: bool = False  # the registry has answered a request since
 
 
 class State(NamedTuple):

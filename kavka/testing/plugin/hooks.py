@@ -422,6 +422,7 @@ def _judge(item: pytest.Item, call: Any, report: Any, outcome: "ChaosOutcome") -
 
     An application must not go on as if the record were stored, so its test is expected to fail.
     """
+    from kavka.testing.chaos import registry_outage
     from kavka.testing.plugin import verdicts
 
     errors = [verdicts.error_of(call, report), *thread_errors(item)] if report.failed else []
@@ -431,9 +432,12 @@ def _judge(item: pytest.Item, call: Any, report: Any, outcome: "ChaosOutcome") -
             report.longrepr = problem
         report.sections.append(("Kavka: a lost record", f"{problem}. Check each write's result."))
         report.kavka_problem = "a lost record that went unnoticed"
-    elif report.failed and (failed_write := outcome.lost or outcome.unacknowledged):
+    elif report.failed and (problem := verdicts.skipped_records(outcome, errors)):
+        report.sections.append(("Kavka: a lost record", f"{problem}. {registry_outage.ADVICE}."))
+        report.kavka_problem = "a record that was skipped in an outage of the schema registry"
+    elif report.failed and (cause := outcome.lost or outcome.unacknowledged or outcome.undecoded):
         report.outcome = "skipped"
-        report.wasxfail = f"{failed_write}, and the application stopped"
+        report.wasxfail = f"{cause}, and the application stopped"
     elif report.failed:
         describe_error = verdicts.summary if _is_named_run(item) else verdicts.signature
         report.kavka_problem = describe_error(errors[0])

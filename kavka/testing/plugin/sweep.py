@@ -9,13 +9,14 @@ import sys
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import islice
+from pathlib import Path
 from typing import Any, Final
 
 import pytest
 from _pytest.runner import runtestprotocol
 
 from kavka.runtime.clock import real_monotonic
-from kavka.testing.chaos.plan import SWEEP_SEED
+from kavka.testing.chaos.plan import NEED_NO_CLIENT, SWEEP_SEED, Event
 from kavka.testing.plugin import hooks, sweep_brokers
 from kavka.testing.plugin.sweep_process import Job, Launcher, Result
 from kavka.testing.sweep import short_waits
@@ -47,6 +48,10 @@ _OUT_OF_REACH: Final = "uses a broker that the sweep cannot disturb"
 _REMEDY: Final = (
     "Start the broker with Kavka(), Kavka(process=True) or KavkaCluster() in the process that runs "
     "the test, or exempt the test with @pytest.mark.kavka_chaos(False)."
+)
+_NOTHING_TRIED: Final = (
+    "The sweep fails, because no event has reached a test. A client must read or write records on "
+    "a broker of the test, such as kavka.bootstrap_servers."
 )
 
 
@@ -227,7 +232,8 @@ class _Sweep:
                 gave_up,
                 result.coverage,
                 is_unjudged=result.has_failed and not failures,
-            )
+                is_question=_is_question(run, result),
+            ).allowing_stops(run, hooks.selection_of(item))
 
         def show(progress: str) -> None:
             self._show(f"{item.name} {progress}")
@@ -235,7 +241,10 @@ class _Sweep:
         findings = self._rules.new_findings(summary, runs, attempt, show)
         if self._config.option.maxfail == 1:
             findings = islice(findings, 1)
-        return failure_text(dict(findings))
+        reports = dict(findings)
+        has_clients = not set(map(Event.named, undisturbed.occasions)) <= NEED_NO_CLIENT
+        summary.has_reached_tests &= has_clients
+        return failure_text(reports)
 
     def _verdict(self, item: pytest.Item, run: str, result: Result) -> Verdict | None:
         """Return a run's verdict, or the crash of a subprocess if that explains the failure."""
@@ -283,6 +292,22 @@ def _is_stopping(session: pytest.Session) -> bool:
     return bool(session.shouldfail or session.shouldstop)
 
 
+def _is_question(run: Run, result: Result) -> bool:
+    """Return whether a consumer that seems to have skipped records may have stopped instead."""
+    return run.event is Event.REGISTRY_OUTAGE and (result.is_in_doubt or bool(result.exits))
+
+
+def _is_swept_in_passing(config: pytest.Config) -> bool:
+    """Return whether the user has picked a few tests, and only the configuration asks to sweep."""
+    typed = map(str, config.invocation_params.args)
+    if any(each.startswith("--kavka-chaos") for each in typed):
+        return False
+    folder = config.invocation_params.dir
+    paths = [Path(folder, each.partition("::")[0]) for each in config.option.file_or_dir]
+    names_files = bool(paths) and all(map(Path.is_file, paths))
+    return names_files or bool(config.option.keyword or config.getoption("lf", False))
+
+
 def _why_no_runs(undisturbed: Result) -> str:
     if undisturbed.has_own_chaos:
         return _OWN_CHAOS
@@ -318,11 +343,14 @@ class _Reporter:
         self._accepted = accepted
         self._summaries: list[Summary] = []
         self._has_missed_broker = False
+        self._has_run_tests = False
+        self._has_tried_nothing = False
         self._unfinished: set[str] = set()
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         """Note that a test has begun."""
         self._unfinished.add(nodeid)
+        self._has_run_tests = True
 
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
         """Note that a test has been reported."""
@@ -334,11 +362,22 @@ class _Reporter:
             self._summaries.append(Summary(**report.kavka_sweep))
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
-        """Fail if the workers of pytest-xdist have used a broker of its main process."""
-        has_workers = session.config.pluginmanager.has_plugin("dsession")
-        if has_workers and sweep_brokers.watch(session.config).used_ports():
-            self._has_missed_broker = True
-            session.exitstatus = session.exitstatus or pytest.ExitCode.TESTS_FAILED
+        """Fail if nothing was tried, or if workers have used a broker of the main process."""
+        config = session.config
+        has_workers = config.pluginmanager.has_plugin("dsession")
+        self._has_missed_broker = has_workers and bool(sweep_brokers.watch(config).used_ports())
+        if session.exitstatus != pytest.ExitCode.OK:
+            return
+        has_reached_tests = any(each.has_reached_tests for each in self._summaries)
+        self._has_tried_nothing = self._must_try_events(config) and not has_reached_tests
+        if self._has_missed_broker or self._has_tried_nothing:
+            session.exitstatus = pytest.ExitCode.TESTS_FAILED
+
+    def _must_try_events(self, config: pytest.Config) -> bool:
+        is_worker = hasattr(config, "workerinput")  # it sees only its share of the tests
+        if is_worker or config.option.setuponly or not self._has_run_tests:
+            return False
+        return not _is_swept_in_passing(config)
 
     def pytest_terminal_summary(self, terminalreporter: Any, config: pytest.Config) -> None:
         """Print the table, what the sweep has left out, and the totals."""
@@ -348,6 +387,8 @@ class _Reporter:
         terminalreporter.section("Kavka chaos sweep")
         for line in conclusion(self._summaries, self._accepted, _NAMES, omissions):
             terminalreporter.write_line(line)
+        if self._has_tried_nothing:
+            terminalreporter.write_line(_NOTHING_TRIED, red=True, bold=True)
 
     def _omissions(self, is_verbose: bool) -> Iterator[str]:
         if self._has_missed_broker:

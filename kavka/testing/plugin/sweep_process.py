@@ -59,6 +59,7 @@ class Result(NamedTuple):
     missed_ports: Sequence[str] = ()  # of the brokers that had clients, and could not be disturbed
     subjects: int = 0  # the topics or groups that can have had an event in turn
     has_failed: bool = False  # which need not lead to a verdict
+    is_in_doubt: bool = False  # the application may be right, despite the verdict
     coverage: Coverage = Coverage()
 
 

@@ -197,6 +197,7 @@ class _Run:
             subjects=sum(each.subjects for each in outcomes),
             coverage=Coverage.of(outcomes),
             has_failed=bool(errors),
+            is_in_doubt=verdicts.is_skip_in_doubt(outcome, errors, self._expired_wait),
         )
         with self._lock:
             if not self._file.closed:
@@ -210,8 +211,8 @@ def _place_of(frame: FrameType) -> str:
 
 def _significance(outcome: ChaosOutcome) -> tuple[bool, ...]:
     """Rank the outcomes of a test that has several brokers."""
-    signs = outcome.ignored, outcome.lost, outcome.consequences, outcome.events, outcome.occasions
-    return tuple(map(bool, signs))
+    losses = outcome.ignored, outcome.skipped, outcome.lost
+    return tuple(map(bool, (*losses, outcome.consequences, outcome.events, outcome.occasions)))
 
 
 def _exit_soon() -> None:

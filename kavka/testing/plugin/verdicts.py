@@ -15,10 +15,12 @@ from typing import Any, Final
 
 import pytest
 
+from kavka.testing.chaos import registry_outage
 from kavka.testing.chaos.consequences import CLIENT_BUG, DUPLICATES, LOST
-from kavka.testing.chaos.losses import READ_BY_CONSUMER, READ_BY_TEST
+from kavka.testing.chaos.losses import CHECK_WRITES, READ_BY_CONSUMER, READ_BY_TEST, WRITE_ERRORS
 from kavka.testing.chaos.plan import Event, parse_event
 from kavka.testing.faults.fault_rules import ChaosOutcome
+from kavka.testing.sweep import short_waits
 from kavka.testing.sweep.findings import CRASH, HANG, KINDS, WRONG_RESULT, Verdict
 
 _LINE_LENGTH: Final = 240
@@ -39,11 +41,6 @@ _LOGGED_MAX: Final = 100
 _OBJECT_ADDRESS: Final = re.compile(r" at 0x\w+")
 _BROKER_ERROR: Final = re.compile(r'(?<=code=)[A-Z]\w+|(?<=Broker: )[^"]+')
 """librdkafka's name and text for an error code, which differ between events that fail one call."""
-_WRITE_ERRORS: Final = re.compile(
-    r"INVALID_RECORD|InvalidRecord|failed to validate record|_MSG_TIMED_OUT|Message timed out"
-    r"|KafkaTimeoutError|NotLeader|NOT_LEADER|kafka\.errors\.UnknownError"
-)
-"""The clients' words for ``refused-write`` and ``write-timeout``."""
 
 
 class OverdueError(TimeoutError):
@@ -86,7 +83,10 @@ def judge(
     caused.
     """
     if problem := unnoticed_loss(outcome, errors):
-        return Verdict(LOST, problem, _without_numbers(problem), "Check each write's result")
+        return Verdict(LOST, problem, _without_numbers(problem), CHECK_WRITES)
+    if problem := skipped_records(outcome, errors):
+        symptom = f"{problem}. Then: {summary(errors[0])}" if errors else problem
+        return Verdict(LOST, symptom, problem, registry_outage.ADVICE)
     if not errors:
         return None
     has_stopped = not any(isinstance(each, OverdueError) for each in errors)
@@ -154,11 +154,36 @@ def unnoticed_loss(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> st
     if was_only_read and any(map(_names_failed_write, errors)):
         return ""
     # A consumer also fetches in the background, while the application raises an error of its own.
-    crashes = filter(_is_crash, errors)
-    has_raised = any(not isinstance(each, _EMPTY_RESULT_ERRORS) for each in crashes)
-    if outcome.ignored == READ_BY_CONSUMER and has_raised:
+    if outcome.ignored == READ_BY_CONSUMER and _has_raised(errors):
         return ""
     return f"{outcome.lost}, but {outcome.ignored}"
+
+
+def skipped_records(outcome: ChaosOutcome, errors: Sequence[BaseException]) -> str:
+    """Describe the records that a consumer may have skipped in the registry's outage, or ""."""
+    # A consumer fetches in the background, even if its thread has died.
+    if outcome.skipped == registry_outage.KEPT_FETCHING and _has_raised(errors):
+        return ""
+    return registry_outage.describe_skip(outcome, has_failed=bool(errors))
+
+
+def is_skip_in_doubt(
+    outcome: ChaosOutcome, errors: Sequence[BaseException], expired_wait: float | None = None
+) -> bool:
+    """Return whether an application may be right, despite the signs of skipped records."""
+    if not outcome.skipped:
+        return False
+    if not errors or _has_raised(errors):
+        return True
+    if outcome.skipped == registry_outage.COMMITTED:  # the test may have closed it during a retry
+        return bool(short_waits.describe(str(Event.REGISTRY_OUTAGE), expired_wait))
+    return outcome.skipped == registry_outage.KEPT_FETCHING
+
+
+def _has_raised(errors: Sequence[BaseException]) -> bool:
+    """Return whether any error is more than a test's reaction to a missing result."""
+    crashes = (leaf for each in errors for leaf in _leaves(each) if _is_crash(leaf))
+    return any(not isinstance(each, _EMPTY_RESULT_ERRORS) for each in crashes)
 
 
 def repeats_early(event: str | None, is_aimed: bool) -> bool:
@@ -271,7 +296,7 @@ def _names_failed_write(error: BaseException) -> bool:
     """Return whether an exception, or one that has led to it, is a producer's."""
     # The fixture's own timeouts quote the errors that the broker has returned.
     raised = [each for each in _chain(error) if type(each) is not TimeoutError]
-    return any(_WRITE_ERRORS.search("".join(format_exception_only(each))) for each in raised)
+    return any(WRITE_ERRORS.search("".join(format_exception_only(each))) for each in raised)
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:

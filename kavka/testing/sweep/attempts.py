@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.testing.chaos.consequences import LOST
+from kavka.testing.chaos.losses import CHECK_WRITES
 from kavka.testing.chaos.plan import AIMED_SUFFIX, ALL, Event, Selection, parse_event
 from kavka.testing.faults.fault_rules import ChaosOutcome
 from kavka.testing.sweep.findings import CRASH, Verdict
@@ -66,7 +67,32 @@ class Attempt(NamedTuple):
     untried: Mapping[str, str] = {}  # this field and the next are those of its ChaosOutcome
     gave_up: str = ""
     coverage: Coverage = Coverage()
-    is_unjudged: bool = False  # it failed, as it may after a write has failed for good
+    is_unjudged: bool = False  # it failed, as it may if the application is right to stop
+    is_question: bool = False  # its failures may have a harmless cause that the broker cannot see
+    is_named: bool = True  # the user has selected its event, and so wants to see any failure
+
+    def allowing_stops(self, run: Run, selection: Selection) -> "Attempt":
+        """Keep only the lost records among the failures, if an application may stop at the event.
+
+        The broker cannot see an outbox. So unless the user has selected ``refused-write``, a
+        record that was never stored is only a question.
+        """
+        is_named = selection.allows(run.event)
+        is_question = self.is_question
+        if run.event is Event.REFUSED_WRITE and not is_named:
+            lost = {test: v for test, v in self.failures.items() if v.cause == CHECK_WRITES}
+            is_question = True
+        elif run.event is Event.REGISTRY_OUTAGE:
+            lost = {test: v for test, v in self.failures.items() if v.kind == LOST}
+        else:
+            return self
+        has_failed = self.is_unjudged or bool(self.failures)
+        return self._replace(
+            failures=lost,
+            is_unjudged=has_failed and not lost,
+            is_question=is_question,
+            is_named=is_named,
+        )
 
     def was_impatient(self, test: str) -> bool:
         """Return whether a test may have failed only because it did not wait for its records."""

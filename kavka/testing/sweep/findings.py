@@ -17,7 +17,8 @@ KINDS: Final = (LOST, CRASH, HANG, FAILED, WRONG_RESULT, CLIENT_BUG, DUPLICATES)
 NEW: Final = "new"
 ACCEPTED: Final = "accepted"
 UNCONFIRMED: Final = "unconfirmed"
-STATUSES: Final = (NEW, UNCONFIRMED, ACCEPTED)
+QUESTION: Final = "question"  # only the user can tell whether the application is right
+STATUSES: Final = (NEW, QUESTION, UNCONFIRMED, ACCEPTED)
 
 
 class Verdict(NamedTuple):
@@ -114,7 +115,7 @@ def table(findings: Sequence[Finding]) -> Iterator[str]:
         if first.status != ACCEPTED:
             yield from _detail_lines("Broker", group, [each.cause for each in group])
         yield f"  Repeat: {first.command}"
-        if first.status == NEW:
+        if first.status in (NEW, QUESTION):
             yield f"  Accept: {_accepting_line(group)}"
         yield ""
 

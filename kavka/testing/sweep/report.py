@@ -2,13 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from kavka.testing.chaos.plan import Event, parse_event
 from kavka.testing.chaos.reach import LEFT_GROUP
 from kavka.testing.sweep.findings import (
     ACCEPTED,
     NEW,
+    QUESTION,
     UNCONFIRMED,
     Acceptance,
     Finding,
@@ -16,6 +17,19 @@ from kavka.testing.sweep.findings import (
     table,
 )
 from kavka.testing.sweep.runs import Summary, first_few
+
+_STOPS: Final = {Event.REGISTRY_OUTAGE: "The schema registry was down"}
+_FAILED_WRITE: Final = "A write failed for good"
+_QUESTIONS: Final = {
+    Event.REFUSED_WRITE: (
+        "Question: does the application keep a refused record, or tell its caller?",
+        "  If not, it loses data. To make that fail, name the event, as Repeat: does.",
+    ),
+    Event.REGISTRY_OUTAGE: (
+        "Question: does the application process the records that met the registry's outage later?",
+        "  If not, it loses data. A consumer that commits as it closes loses them too.",
+    ),
+}
 
 
 class OptionNames(NamedTuple):
@@ -49,6 +63,8 @@ def conclusion(
     findings = [Finding(**each) for summary in summaries for each in summary.findings]
     yield from _unjudged_lines(summaries)
     yield from table(findings)
+    yield from _question_lines(findings)
+    yield from _stop_lines(summaries, names)
     yield from omissions
     yield from _idle_lines(summaries)
     optional = {event for each in summaries for event in each.optional_events}
@@ -68,10 +84,32 @@ def _unjudged_lines(summaries: Sequence[Summary]) -> Iterator[str]:
     """Show the failures that may be the right reaction to their event."""
     for summary in summaries:
         for run, report in summary.unjudged.items():
+            if not report:
+                continue
+            reason = _STOPS.get(parse_event(run)[0], _FAILED_WRITE)
             yield report
             yield f"Failed, not judged: {summary.test} after {run}"
-            yield "  A write failed for good. Check above that the application itself noticed that."
+            yield f"  {reason}. Check above that the application itself noticed that."
             yield ""
+
+
+def _stop_lines(summaries: Sequence[Summary], names: OptionNames) -> Iterator[str]:
+    """Name such failures without their reports, for the events that the user has not selected."""
+    tests: dict[Event, list[str]] = {}
+    for summary in summaries:
+        for run, report in summary.unjudged.items():
+            if not report:
+                tests.setdefault(parse_event(run)[0], []).append(summary.test)
+    for event, failed in tests.items():
+        yield f"Failed, not judged: {first_few(failed)} after {event}"
+        yield f"  An application may stop there. To see the output, use {names.events}={event}"
+
+
+def _question_lines(findings: Sequence[Finding]) -> Iterator[str]:
+    events = {parse_event(each.run)[0] for each in findings if each.status == QUESTION}
+    for event, lines in _QUESTIONS.items():
+        if event in events:
+            yield from lines
 
 
 def _idle_lines(summaries: Sequence[Summary]) -> Iterator[str]:
@@ -108,6 +146,8 @@ def _totals(summaries: Sequence[Summary], findings: Sequence[Finding], unit: str
     counts = Counter(group[0].status for group in merge(findings))
     runs = [len(each.runs) for each in summaries if each.runs]
     parts = [_counted(counts[NEW], "new finding")]
+    if counts[QUESTION]:
+        parts.append(_counted(counts[QUESTION], QUESTION))
     parts += [f"{counts[each]} {each}" for each in (UNCONFIRMED, ACCEPTED) if counts[each]]
     if unjudged := sum(len(each.unjudged) for each in summaries):
         parts.append(f"{unjudged} not judged")

@@ -12,6 +12,7 @@ from kavka.testing.sweep.findings import (
     ACCEPTED,
     CRASH,
     NEW,
+    QUESTION,
     UNCONFIRMED,
     Acceptance,
     Finding,
@@ -50,7 +51,7 @@ class Summary:
     findings: list[dict[str, str]] = field(default_factory=list)
     optional_events: list[str] = field(default_factory=list)  # had an occasion, and were not tried
     lacks_refusal: bool = False  # no run refuses connections, although one could
-    unjudged: dict[str, str] = field(default_factory=dict)  # the reports of such failures, by run
+    unjudged: dict[str, str] = field(default_factory=dict)  # by run; a report if its event is named
 
 
 class Sweep(NamedTuple):
@@ -143,14 +144,15 @@ class Sweep(NamedTuple):
             yield from conclude(name, self.trial(name, attempt))
 
     def _passes(self, trial: Trial) -> bool:
-        """Return whether all failures of a trial are accepted."""
+        """Return whether all failures of a trial are accepted, or only questions."""
         findings = (found for run, each in trial.items() for found in self._findings(run, each))
-        return all(each.status == ACCEPTED for each in findings)
+        return all(each.status != NEW for each in findings)
 
     def _findings(self, run: Run, attempt: Attempt) -> Iterator[Finding]:
-        """Yield a finding for each failed test, as accepted or as new."""
+        """Yield a finding for each failed test, as accepted, as a question or as new."""
+        status = QUESTION if attempt.is_question else NEW
         for test, verdict in attempt.failures.items():
-            finding = Finding(test, run.name, attempt.command, NEW, *verdict)
+            finding = Finding(test, run.name, attempt.command, status, *verdict)
             is_accepted = any(each.matches(finding) for each in self.accepted)
             yield finding._replace(status=ACCEPTED) if is_accepted else finding
 
@@ -160,15 +162,18 @@ class Sweep(NamedTuple):
         """Note a trial in the summary. Return the report of each finding, and the result."""
         findings: dict[tuple[str, str], tuple[Finding, str]] = {}  # by test and kind
         for run, first in trial.items():
-            if run.mode == AIMED:
+            # No delay makes a consumer commit a record that it could not decode.
+            if run.mode == AIMED and run.event is not Event.REGISTRY_OUTAGE:
                 first = self._without_side_effects(run, first, attempt)
             summary.has_reached_tests |= _has_reached_tests(run, first)
             if first.is_unjudged:
-                summary.unjudged[run.name] = first.report
+                summary.unjudged[run.name] = first.report if first.is_named else ""
             for each in self._confirm(summary, run, first, attempt):
                 findings[each.test, each.kind] = each, first.report
         reach = _note_reach(summary, run, first)
         reports = dict(findings.values())
+        if reports:  # of the aimed run, which has decided what the plain one left open
+            summary.unjudged.pop(run.name, None)
         summary.findings += [each._asdict() for each in reports]
         results = dict.fromkeys(f"{each.kind} ({each.status})" for each in reports)
         if run.name in summary.unjudged:
@@ -200,7 +205,7 @@ class Sweep(NamedTuple):
         second_attempt = cache(attempt)  # made only if needed, and once for all tests
         for finding in self._findings(run, first):
             test = finding.test
-            if finding.status == ACCEPTED:
+            if finding.status != NEW:
                 yield finding
                 continue
             latest = second_attempt(run) if first.blames_event(test) else first

@@ -5,6 +5,7 @@ from typing import Final
 from kavka.testing.chaos.plan import (
     LONG_OUTAGE_SECONDS,
     REFUSAL_SECONDS,
+    REGISTRY_OUTAGE_SECONDS_MAX,
     SLOW_ACK_SECONDS,
     SLOW_JOIN_SECONDS,
     STALL_SECONDS,
@@ -18,6 +19,7 @@ _DELAYS: Final = {
     Event.LONG_OUTAGE: LONG_OUTAGE_SECONDS,
     Event.REFUSED_CONNECTIONS: REFUSAL_SECONDS,
     Event.SLOW_JOIN: SLOW_JOIN_SECONDS,
+    Event.REGISTRY_OUTAGE: REGISTRY_OUTAGE_SECONDS_MAX + 4.0,  # with a client's longest backoff
     # These take one or two of the clients' default heartbeats.
     Event.EARLY_REBALANCE: 3.0,
     Event.REBALANCE: 3.0,

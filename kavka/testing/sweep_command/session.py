@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 from typing import Final
 
-from kavka.testing.chaos.plan import Selection
+from kavka.testing.chaos.plan import Event, Selection
 from kavka.testing.sweep.attempts import PLAIN, UNDISTURBED, Attempt, Coverage, Run
 from kavka.testing.sweep.findings import Finding
 from kavka.testing.sweep.report import OptionNames, conclusion
@@ -96,7 +96,8 @@ class Session:
         """Count the occasions beyond the sweep's depth, and give the command that tries them."""
         depth = max(occasions.values(), default=0)
         all_runs = self._selection.single_runs(occasions, depth)
-        possible = Counter(str(Run(each).event) for each in all_runs)
+        # The command would name refused-write, and so turn its questions into failures.
+        possible = Counter(str(Run(each).event) for each in all_runs if not self._only_asks(each))
         made = Counter(str(Run(each).event) for each in runs)
         if not (events := list(possible - made)):
             return
@@ -106,6 +107,10 @@ class Session:
         needed = [possible[each] for each in events]
         command = self._repeat(f"--events={','.join(events)}", f"--depth={max(needed)}")
         yield f"  To try all, in {sum(needed)} runs: {command}"
+
+    def _only_asks(self, run: str) -> bool:
+        event = Run(run).event
+        return event is Event.REFUSED_WRITE and not self._selection.allows(event)
 
     def _require_conclusive(self, summary: Summary) -> None:
         # The short wait of one test must not let another test's bug pass.
@@ -137,21 +142,26 @@ class Session:
 
         name = run.name if run.mode == PLAIN else f"{run.name}-{run.mode}"
         result = self._run(name, run.selection(self._selection), limit)
-        failures = verdicts.judge(result, result.limit)
+        failures = verdicts.judge(result, result.limit, self._only_asks(run.name))
         has_fired = any(each.events for each in result.outcomes)
         report = (
             f"{_end_of_output(result)}\n--- Broker after {run.name} ---\n{result.broker_report}"
         )
-        is_unjudged = result.status != 0 and not failures
-        has_passed = result.status == 0 and not failures
-        if has_passed or self._aborted.is_set():
+        attempt = Attempt(
+            failures,
+            has_fired,
+            self._repeat(f"--events={run.full_name}"),
+            report,
+            result.untried,
+            verdicts.impatience(run.name, result, failures.values()),
+            Coverage.of(result.outcomes),
+            is_unjudged=result.status != 0 and not failures,
+            is_question=verdicts.is_skip_in_doubt(run.name, result),
+        ).allowing_stops(run, self._selection)
+        is_shown = bool(attempt.failures) or (attempt.is_unjudged and attempt.is_named)
+        if not is_shown or self._aborted.is_set():
             result.output.unlink()
-        gave_up = verdicts.impatience(run.name, result, failures.values())
-        command = self._repeat(f"--events={run.full_name}")
-        coverage = Coverage.of(result.outcomes)
-        return Attempt(
-            failures, has_fired, command, report, result.untried, gave_up, coverage, is_unjudged
-        )
+        return attempt
 
     def _run(self, name: str, selection: Selection, limit: Callable[[int], float]) -> Result:
         """Run the command. Raises SweepError if it passes without using the broker."""

@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable
 
-from kavka.testing.chaos.consequences import LOST
-from kavka.testing.chaos.losses import INPUT_COMMITTED
+from kavka.testing.chaos import registry_outage
+from kavka.testing.chaos.consequences import CLIENT_BUG, LOST
+from kavka.testing.chaos.losses import CHECK_WRITES, INPUT_COMMITTED, WRITE_ERRORS
 from kavka.testing.sweep import short_waits
 from kavka.testing.sweep.findings import CRASH, FAILED, HANG, KINDS, Verdict
 from kavka.testing.sweep_command import output
@@ -11,15 +12,21 @@ from kavka.testing.sweep_command.launcher import Result
 from kavka.testing.sweep_command.output import WHOLE_COMMAND
 
 
-def judge(result: Result, limit: float) -> dict[str, Verdict]:
-    """Return the verdict on each test that has failed. The first case that applies decides."""
-    if loss := _unnoticed_loss(result):
-        return {WHOLE_COMMAND: Verdict(LOST, loss, "", "Check each write's result")}
+def judge(result: Result, limit: float, only_asks: bool = False) -> dict[str, Verdict]:
+    """Return the verdict on each test that has failed. The first case that applies decides.
+
+    If a lost record is only a question, as ``only_asks`` says, weaker evidence is enough.
+    """
+    if loss := _unnoticed_loss(result) or (only_asks and _likely_loss(result)):
+        return {WHOLE_COMMAND: Verdict(LOST, loss, "", CHECK_WRITES)}
+    for each in result.outcomes:
+        if skip := registry_outage.describe_skip(each, has_failed=result.status != 0):
+            return {WHOLE_COMMAND: Verdict(LOST, skip, "", registry_outage.ADVICE)}
     if result.status == 0:
         return {}
-    cause = _cause(result)
     if result.status is None:
-        return {WHOLE_COMMAND: Verdict(HANG, f"Still running after {limit:.0f} s", "", cause)}
+        symptom = f"Still running after {limit:.0f} s"
+        return {WHOLE_COMMAND: Verdict(HANG, symptom, "", _cause(result, HANG))}
     if any(each.lost or each.unacknowledged for each in result.outcomes):
         return {}  # the right reaction to a write that has failed for good
 
@@ -32,8 +39,24 @@ def judge(result: Result, limit: float) -> dict[str, Verdict]:
         symptom = message or f"The command ended with status {result.status}"
         kind = CRASH if output.is_crash(message) else FAILED
         alias = "" if test in named else WHOLE_COMMAND
-        verdicts[test] = Verdict(kind, symptom, signature, cause, alias)
+        verdicts[test] = Verdict(kind, symptom, signature, _cause(result, kind), alias)
     return verdicts
+
+
+def is_skip_in_doubt(run: str, result: Result) -> bool:
+    """Return whether an application may be right, despite the signs of skipped records.
+
+    The sweep sees no exceptions, so a commit may be that of a consumer that has stopped.
+    """
+    signs = {each.skipped for each in result.outcomes if each.skipped}
+    if not signs:
+        return False
+    if result.status == 0 or registry_outage.WENT_ON not in signs:
+        return True
+    messages = _failure_messages(result)
+    has_raised = any(map(registry_outage.ERRORS.search, messages))
+    waits = map(output.expired_wait, messages)
+    return has_raised or any(short_waits.describe(run, each) for each in waits)
 
 
 def impatience(run: str, result: Result, verdicts: Iterable[Verdict]) -> str:
@@ -59,9 +82,25 @@ def _unnoticed_loss(result: Result) -> str:
     return ""
 
 
-def _cause(result: Result) -> str:
-    """Return the most serious consequence that the broker saw, or ""."""
-    for kind in KINDS:
+def _likely_loss(result: Result) -> str:
+    """Describe a lost record that a failed command has looked for, unless it names the error."""
+    ignored = [each for each in result.outcomes if each.ignored]
+    if not ignored or any(map(WRITE_ERRORS.search, _failure_messages(result))):
+        return ""
+    return f"{ignored[0].lost}, but {ignored[0].ignored}"
+
+
+def _failure_messages(result: Result) -> list[str]:
+    """Return the messages of the failed tests, or else the command's last line."""
+    text = output.read(result.output)
+    messages = output.command_failures(text) | output.failed_tests(text)
+    return list(messages.values()) or text.strip().splitlines()[-1:]
+
+
+def _cause(result: Result, failure: str) -> str:
+    """Return the most serious consequence that can explain a kind of failure, or ""."""
+    # Many events cause duplicates, which seldom explain a crash or a hang.
+    for kind in (LOST, CLIENT_BUG) if failure in (CRASH, HANG) else KINDS:
         for each in result.outcomes:
             if kind in each.consequences:
                 return " ".join(each.consequences[kind].split())
