@@ -39,7 +39,7 @@ SCENARIOS: Final = {
     "record_commands": 6,
     "copy": 3,
     "schema_registry": 0.5,
-    "pauses": 10,
+    "pauses": 11,
     "change": 15,
 }
 """The estimated minutes of each, in run order. The command line uses ``-`` instead of ``_``."""

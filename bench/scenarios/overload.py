@@ -16,6 +16,7 @@ from bench import overload_clients as clients
 from bench.background import Background
 from bench.brokers import BrokerFactory, Kavka, jvms_of
 from bench.clusters import Cluster, running_cluster
+from bench.compiled_checks import compile_checks
 from bench.measure import pinned_apart, resident_mb, warm_memory
 from bench.overload_clients import Flood, Settings, sleep_until
 from bench.run import Run
@@ -109,6 +110,7 @@ def _running(make: BrokerFactory, size: int) -> Iterator[Contender]:
     try:
         secured = Secured(broker)
         broker.start()
+        compile_checks(broker)
         yield Contender(Cluster([broker]), secured.librdkafka)
     finally:
         broker.remove()

@@ -1,10 +1,10 @@
 """Pauses: how long a single task blocks the event loop, which serves all clients.
 
 The broker monitors its own loop (``event.loop.pause.log.ms``) while a producer keeps filling small
-segments. Further loads run one at a time and then together: a consumer of old records, compaction,
-retention, creating and deleting topics of 1,000 partitions, queries about 3,000 partitions and 200
-groups, and another process that keeps the disk busy. This takes ten minutes, or one with ``--scale
-0.1``.
+segments. First, the broker compiles its record checks. Further loads then run one at a time and
+together: a consumer of old records, compaction, retention, creating and deleting topics of 1,000
+partitions, queries about 3,000 partitions and 200 groups, and another process that keeps the disk
+busy. This takes eleven minutes, or one with ``--scale 0.1``.
 
 A pause consists of the loop's own CPU time and of waiting for the disk or for a core. On a busy
 machine, waiting for a core dominates. The code locations of the longest pauses are printed.
@@ -23,6 +23,7 @@ from typing import Final, NoReturn
 
 from bench.background import Background
 from bench.brokers import BrokerFactory, Kavka, running
+from bench.compiled_checks import start_compiler
 from bench.disk_loads import SETTINGS, Loads
 from bench.run import Run
 from bench.scenarios import console
@@ -36,7 +37,7 @@ from kavka.protocol.messages.k02_list_offsets import (
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from tests.support.broker_process import free_port
 
-SECONDS: Final = 75.0  # for each of the eight loads
+SECONDS: Final = 75.0  # for each of the nine loads
 BOUND_MS: Final = 1  # shorter pauses are not logged
 LONG_MS: Final = 10
 PARTITIONS: Final = 1_000
@@ -52,6 +53,12 @@ class _ExtraLoads:
     def __init__(self, broker: Kavka, url: str | None) -> None:
         self._broker = broker
         self._url = url
+
+    @contextlib.contextmanager
+    def compiler(self) -> Iterator[None]:
+        """Let the broker compile its record checks, which it does only once."""
+        start_compiler(self._broker)
+        yield
 
     @contextlib.contextmanager
     def topics(self) -> Iterator[None]:
@@ -143,7 +150,8 @@ def _measure(run: Run, make: BrokerFactory, settings: dict[str, str], url: str |
             "busy disk": [background.busy_disk],
         }
         together = [load for each in single.values() for load in each]
-        for label, what in {**single, "all together": together}.items():
+        every = {"compiler": [background.compiler], **single, "all together": together}
+        for label, what in every.items():
             print(f"  {label}", flush=True)
             mark = len(_log(broker))
             with contextlib.ExitStack() as stack:

@@ -15,6 +15,7 @@ from typing import Final
 from bench.brokers import BrokerFactory, Kafka
 from bench.clients import Jvm, Load, checked, java_clients
 from bench.clusters import Cluster, running_cluster
+from bench.compiled_checks import compile_checks
 from bench.run import Run
 from bench.secured import Secured
 from bench.workload import Target, Turn, Workload, driving, turn_on_new_topic
@@ -184,6 +185,7 @@ def _target(make: BrokerFactory, size: int, jvm: Jvm) -> Iterator[Target]:
     try:
         secured = Secured(broker)
         broker.start()
+        compile_checks(broker)
         yield Target(Cluster([broker]), jvm, secured)
     finally:
         broker.remove()
