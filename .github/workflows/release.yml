@@ -46,6 +46,22 @@ jobs:
           name: packages
           path: dist/
 
+  junit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: "25"
+      - run: mvn --batch-mode --file junit package -DskipTests
+      - uses: actions/upload-artifact@v6
+        with:
+          name: junit # not among the packages, which go to PyPI
+          path: junit/target/kavka-junit-*.jar
+          if-no-files-found: error
+
   image:
     strategy:
       matrix:
@@ -102,7 +118,7 @@ jobs:
       - run: sudo env "PATH=$PATH" bash .ci/run --long --part=${{ matrix.part }}
 
   release:
-    needs: [tests, explore, long, packages, image]
+    needs: [tests, explore, long, packages, junit, image]
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     permissions:

@@ -2,6 +2,7 @@ package kavka.junit;
 
 import java.net.URI;
 import java.util.Map;
+import java.util.function.Supplier;
 
 /// A broker, and the resets between its users. Its *tenant* is the test, class or application context
 /// whose topics it holds.
@@ -13,26 +14,19 @@ final class Broker implements AutoCloseable {
     private Runnable evictTenant = () -> {};
     private Object test;
 
-    Broker(URI controlUrl, Runnable stop) {
+    Broker(Supplier<URI> controlUrl, Runnable stop) {
         this.control = new Control(controlUrl);
         this.handle = new Kavka(control);
         this.stop = stop;
-        try {
-            handle.bootstrapServers();
-        } catch (KavkaException error) {
-            stop.run();
-            throw new KavkaException("Cannot use the broker at " + controlUrl
-                    + ". Check that it runs, and that Kavka is not older than kavka-junit", error);
-        }
     }
 
-    /// Starts a broker, unless the environment names a running one.
+    /// Starts a broker, unless the environment names a running one. The first request waits for it.
     static Broker open(BrokerOptions options) {
         if (SharedBroker.isNamed()) {
             return SharedBroker.open();
         }
         var process = new BrokerProcess(options);
-        return new Broker(process.awaitReady(), process::close);
+        return new Broker(process::awaitReady, process::close);
     }
 
     Kavka handle() {
@@ -50,6 +44,7 @@ final class Broker implements AutoCloseable {
             throw new KavkaException("partitions applies only to the topics of @KavkaTest. Name them, or use "
                     + "brokerProperties = \"num.partitions=" + annotation.partitions() + "\"");
         }
+        handle.bootstrapServers(); // fails on Kavka 1.0, which would ignore the parameters of waits
         evictTenant.run();
         evictTenant = evict;
         tenant = null; // in case a topic is rejected

@@ -1,6 +1,7 @@
 package kavka.junit;
 
 import static java.net.HttpURLConnection.HTTP_GATEWAY_TIMEOUT;
+import static java.net.HttpURLConnection.HTTP_NOT_FOUND;
 import static java.net.HttpURLConnection.HTTP_OK;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
@@ -16,14 +17,16 @@ import java.net.http.HttpResponse.BodyHandlers;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
 
 /// The client of a broker's control API.
-record Control(URI url) {
-    // The broker ends its own waits, which last longer under chaos, so requests have no timeout.
-    private static final HttpClient HTTP = HttpClient.newBuilder()
-            .version(HttpClient.Version.HTTP_1_1)
-            .proxy(HttpClient.Builder.NO_PROXY)
-            .build();
+///
+/// @param url waits until the broker is ready, and returns the API's URL
+record Control(Supplier<URI> url) {
+    // Building a client takes about as long as starting a broker, so both happen in the background.
+    private static final CompletableFuture<HttpClient> HTTP = CompletableFuture.supplyAsync(
+            HttpClient.newBuilder().version(HttpClient.Version.HTTP_1_1).proxy(HttpClient.Builder.NO_PROXY)::build);
 
     /// Returns a path with each `%s` replaced by an encoded argument.
     static String path(String pattern, Object... arguments) {
@@ -55,22 +58,27 @@ record Control(URI url) {
         send("DELETE", path, Map.of());
     }
 
+    /// Sends a request. It has no timeout, because the broker ends its waits, and extends them under chaos.
     Json send(String method, String path, Map<String, ?> body) {
         var content = body.isEmpty() ? BodyPublishers.noBody() : BodyPublishers.ofString(new Json(body).toString());
-        var response = exchange(HttpRequest.newBuilder(url.resolve(path)).method(method, content).build());
+        var response = exchange(HttpRequest.newBuilder(url.get().resolve(path)).method(method, content).build());
         Json result = Json.parse(response.body());
-        return switch (response.statusCode()) {
-            case HTTP_OK -> result;
-            case HTTP_GATEWAY_TIMEOUT -> throw new AssertionError(result.get("error").text());
-            default -> throw new KavkaException(result.get("error").text());
-        };
+        if (response.statusCode() == HTTP_OK) {
+            return result;
+        }
+        String error = result.get("error").text();
+        if (response.statusCode() == HTTP_GATEWAY_TIMEOUT) {
+            throw new AssertionError(error);
+        }
+        boolean lacksRoute = response.statusCode() == HTTP_NOT_FOUND && error.startsWith("unknown route");
+        throw new KavkaException(lacksRoute ? error + ". Is Kavka older than kavka-junit?" : error);
     }
 
     private HttpResponse<String> exchange(HttpRequest request) {
         try {
-            return HTTP.send(request, BodyHandlers.ofString());
+            return HTTP.join().send(request, BodyHandlers.ofString());
         } catch (IOException error) {
-            throw new KavkaException("Kavka does not respond at " + url, error);
+            throw new KavkaException("Kavka does not respond at " + url.get(), error);
         } catch (InterruptedException error) {
             Thread.currentThread().interrupt();
             throw new KavkaException("Interrupted while waiting for " + request, error);

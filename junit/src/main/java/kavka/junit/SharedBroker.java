@@ -29,9 +29,8 @@ final class SharedBroker {
             if (url.getPort() < 0) {
                 throw new KavkaException(VARIABLE + " must look like http://127.0.0.1:34089, not " + URL);
             }
-            var connected = new Broker(url, () -> {});
             lock = awaitOtherJvms(url.getPort());
-            broker = connected;
+            broker = new Broker(() -> url, () -> {});
         }
         return broker;
     }

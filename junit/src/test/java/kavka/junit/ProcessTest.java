@@ -52,7 +52,7 @@ class ProcessTest {
     /// A JVM with a broker, but with neither JUnit nor Spring.
     static class Parent {
         static void main() throws InterruptedException {
-            Broker.open(new BrokerOptions(1, Map.of()));
+            Broker.open(new BrokerOptions(1, Map.of())).handle().report();
             IO.println("ready");
             Thread.sleep(Long.MAX_VALUE);
         }
