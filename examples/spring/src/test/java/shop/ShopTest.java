@@ -9,15 +9,15 @@ import kavka.junit.StoredRecord;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.test.context.SpringBootTest;
 
-/** A redelivery can repeat an invoice, even in a later test, so these tests allow further records. */
+/** A redelivery can repeat an invoice or a dead letter, so the tests of billing allow further records. */
 @SpringBootTest
 @KavkaTest(topics = {"orders", "invoices", "visits", "visit-counts"})
 class ShopTest {
     @Test
     void aDeclinedPaymentIsRetried(Kavka kavka) {
         kavka.seed("orders", "coffee");
-        assertThat(kavka.awaitRecords("orders-retry", 1)).extracting(StoredRecord::value).contains("coffee");
         assertThat(kavka.awaitRecords("invoices", 1)).extracting(StoredRecord::value).contains("invoice for coffee");
+        assertThat(kavka.records("orders-retry")).extracting(StoredRecord::value).contains("coffee");
     }
 
     @Test
