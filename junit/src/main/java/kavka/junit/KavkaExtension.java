@@ -58,7 +58,7 @@ final class KavkaExtension
     /// Removes the faults now, because they could keep clients and application contexts from closing.
     @Override
     public void afterTestExecution(ExtensionContext context) {
-        prepare(context).removeFaults();
+        despiteInterrupt(() -> prepare(context).removeFaults());
     }
 
     /// Returns the broker of a test or class, and resets it if this is the first call for that context.
@@ -127,8 +127,8 @@ final class KavkaExtension
     }
 
     @Override
-    public void interceptDynamicTest(Invocation<Void> test, DynamicTestInvocationContext details, ExtensionContext context)
-            throws Throwable {
+    public void interceptDynamicTest(
+            Invocation<Void> test, DynamicTestInvocationContext details, ExtensionContext context) throws Throwable {
         try {
             test.proceed();
         } catch (Throwable failure) {
@@ -140,11 +140,23 @@ final class KavkaExtension
         Kavka kavka = context.getStore(NAMESPACE).get(Kavka.class, Kavka.class);
         if (kavka != null && !(failure instanceof TestAbortedException)) {
             try {
-                failure.addSuppressed(new BrokerReport(kavka.report()));
+                despiteInterrupt(() -> failure.addSuppressed(new BrokerReport(kavka.report())));
             } catch (KavkaException unavailable) {
                 failure.addSuppressed(unavailable);
             }
         }
         return failure;
+    }
+
+    /// Runs requests on a test's thread, which the test may have left interrupted.
+    private static void despiteInterrupt(Runnable requests) {
+        boolean wasInterrupted = Thread.interrupted();
+        try {
+            requests.run();
+        } finally {
+            if (wasInterrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
     }
 }

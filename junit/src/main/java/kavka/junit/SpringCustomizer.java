@@ -62,11 +62,11 @@ record SpringCustomizer(KavkaTest annotation) implements ContextCustomizer {
     }
 
     /// Starts a broker. The result waits for it, so that Spring can read its configuration meanwhile.
-    private Supplier<Kavka> addBroker(ConfigurableApplicationContext context, MergedContextConfiguration configuration) {
+    private Supplier<Kavka> addBroker(ConfigurableApplicationContext context, MergedContextConfiguration cacheKey) {
         Broker broker = Broker.open(BrokerOptions.of(annotation));
         // A sweep has only one broker. This context then has to leave the cache before another can use it.
         Runnable evict =
-                () -> new DefaultCacheAwareContextLoaderDelegate().closeContext(configuration, HierarchyMode.EXHAUSTIVE);
+                () -> new DefaultCacheAwareContextLoaderDelegate().closeContext(cacheKey, HierarchyMode.EXHAUSTIVE);
         Supplier<Kavka> kavka = SingletonSupplier.of(() -> {
             broker.assignTo(context, annotation, evict);
             return broker.handle();

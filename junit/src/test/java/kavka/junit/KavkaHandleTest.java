@@ -41,7 +41,8 @@ class KavkaHandleTest {
 
     @Test
     void textStaysText() {
-        var texts = Arrays.asList("\"q\" \\ / \b\f\n\r\t\0", "čaj 茶 🍵", "{\"base64\": \"AA==\"}", "", " , : ", "1.50", null);
+        var texts = Arrays.asList(
+                "\"q\" \\ / \b\f\n\r\t\0", "čaj 茶 🍵", "{\"base64\": \"AA==\"}", "", " , : ", "1.50", null);
         kavka.seed("orders", texts);
         assertEquals(texts, values(kavka.records("orders")));
     }
@@ -75,7 +76,8 @@ class KavkaHandleTest {
         kavka.seed("orders", "tea");
         Kavka impatient = kavka.withTimeout(BRIEFLY);
         Fault fault = impatient.on("Produce").disconnect();
-        assertMentions("expected at least 2", assertThrows(AssertionError.class, () -> impatient.awaitRecords("orders", 2)));
+        var tooFew = assertThrows(AssertionError.class, () -> impatient.awaitRecords("orders", 2));
+        assertMentions("expected at least 2", tooFew);
         assertThrows(AssertionError.class, () -> impatient.awaitAssigned("billing", 1));
         assertThrows(AssertionError.class, () -> impatient.awaitConsumed("billing"));
         assertThrows(AssertionError.class, () -> fault.awaitFired(1));
@@ -181,7 +183,8 @@ class KavkaHandleTest {
 
     @Test
     void schemasEncodeAndDecode() {
-        String schema = "{\"type\": \"record\", \"name\": \"Order\", \"fields\": [{\"name\": \"id\", \"type\": \"long\"}]}";
+        String schema = """
+                {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}""";
         assertEquals(1, kavka.registerSchema("orders-value", "AVRO", schema));
         kavka.withSchemas().seed("orders", Map.of("id", 7));
         assertArrayEquals(new byte[] {0, 0, 0, 0, 1, 14}, kavka.records("orders").getFirst().valueBytes());

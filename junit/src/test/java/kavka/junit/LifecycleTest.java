@@ -136,6 +136,7 @@ class LifecycleTest {
 
         @Test
         void a() {
+            Thread.currentThread().interrupt();
             throw new IllegalStateException("broken");
         }
 
@@ -188,6 +189,19 @@ class LifecycleTest {
                 producer.send(new ProducerRecord<>("orders", "tea")).get();
             }
         }
+    }
+
+    @KavkaTest
+    static class LeavesAnInterrupt {
+        @Test
+        void test() {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    @Test
+    void anInterruptFailsNoTest() {
+        assertPasses(1, LeavesAnInterrupt.class);
     }
 
     @Test

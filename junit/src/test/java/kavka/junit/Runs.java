@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.MethodOrderer;
+import org.junit.jupiter.api.MethodOrderer.MethodName;
 import org.junit.platform.engine.TestExecutionResult;
 import org.junit.platform.engine.discovery.DiscoverySelectors;
 import org.junit.platform.testkit.engine.EngineExecutionResults;
@@ -17,7 +18,7 @@ final class Runs {
 
     static EngineExecutionResults run(Map<String, String> settings, Class<?>... classes) {
         return EngineTestKit.engine("junit-jupiter")
-                .configurationParameter(MethodOrderer.DEFAULT_ORDER_PROPERTY_NAME, MethodOrderer.MethodName.class.getName())
+                .configurationParameter(MethodOrderer.DEFAULT_ORDER_PROPERTY_NAME, MethodName.class.getName())
                 .configurationParameters(settings)
                 .selectors(DiscoverySelectors.selectClasses(classes))
                 .execute();

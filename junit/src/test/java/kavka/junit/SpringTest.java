@@ -99,7 +99,8 @@ class SpringTest {
         void startsEmpty() {
             assertBills("milk");
             assertEquals(1, invoices());
-            assertEquals(kavka.schemaRegistryUrl(), environment.getProperty("spring.kafka.properties.schema.registry.url"));
+            String registry = environment.getProperty("spring.kafka.properties.schema.registry.url");
+            assertEquals(kavka.schemaRegistryUrl(), registry);
         }
     }
 
