@@ -19,9 +19,11 @@ from confluent_kafka.admin import (
 from kavka.cli.machine.registry_check import require_unused_ids
 from kavka.config import load
 from kavka.config.option import ConfigError
+from kavka.security.tls.generate import PUBLIC_TRUST_PASSWORD
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
 from tests.support.registry_client import RegistryClient, avro, versions
+from tests.support.tls_broker import tls_broker
 
 NOOP = b'{"keytype":"NOOP","magic":0}', None
 CONFIG = b'{"keytype":"CONFIG","subject":null,"magic":0}', b'{"compatibilityLevel":"FULL"}'
@@ -135,6 +137,22 @@ def test_the_login_can_be_in_a_jaas_file(broker, tmp_path):
     (tmp_path / "jaas.conf").write_text(f"KafkaClient {{ {login('reader')} }};")
     options = f"-Djava.security.auth.login.config={tmp_path / 'jaas.conf'}"
     check(tmp_path, {**store(broker, TOPIC="absent", SASL_JAAS_CONFIG=""), "OPTS": options})
+
+
+def test_a_broker_that_is_not_trusted_is_not_waited_for(tmp_path):
+    with tls_broker(tmp_path) as secure:
+        variables = {
+            "KAFKASTORE_BOOTSTRAP_SERVERS": f"SSL://{secure.bootstrap}",
+            "KAFKASTORE_SECURITY_PROTOCOL": "SSL",
+        }
+        trust = {
+            "KAFKASTORE_SSL_TRUSTSTORE_LOCATION": str(secure.certs / "client.truststore.jks"),
+            "KAFKASTORE_SSL_TRUSTSTORE_PASSWORD": PUBLIC_TRUST_PASSWORD,
+        }
+        check(tmp_path, variables | trust)
+        with container(tmp_path, variables) as refused:
+            refused.wait_for("certificate verify failed")
+            assert refused.process.wait(30) == 1
 
 
 def test_a_container_does_not_start_empty_beside_schemas(broker, tmp_path):

@@ -15,10 +15,11 @@ import msgspec
 
 from kavka.client.admin.offsets import list_offsets
 from kavka.client.admin.topics import describe_topic
-from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
+from kavka.client.connection import ClusterClient
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import unwrap
 from kavka.client.settings import ClientSettings, open_cluster, parse_settings
+from kavka.client.transient import is_transient
 from kavka.config import images, jaas, registry_image
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
@@ -38,12 +39,6 @@ from kavka.wire_client import BrokerUnavailable
 
 _SERVERS: Final = "SCHEMA_REGISTRY_KAFKASTORE_BOOTSTRAP_SERVERS"
 _RETRY_SECONDS: Final = 1.0
-_TEMPORARY: Final = RETRIABLE_ERRORS | {
-    ErrorCode.BROKER_NOT_AVAILABLE,
-    ErrorCode.OFFSET_OUT_OF_RANGE,
-    ErrorCode.REQUEST_TIMED_OUT,
-    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
-}
 
 
 def require_unused_ids(config: BrokerConfig, environment: Mapping[str, str]) -> None:
@@ -58,7 +53,7 @@ def require_unused_ids(config: BrokerConfig, environment: Mapping[str, str]) -> 
             raise ConfigError(_SERVERS, f"{_SERVERS} is not set")
         settings = parse_settings(_with_login(properties, environment))
         is_used = asyncio.run(_wait_and_check(settings, topic))
-    except (ConfigError, KafkaError) as error:
+    except (BrokerUnavailable, ConfigError, KafkaError) as error:
         raise ConfigError(
             _SERVERS,
             f"This registry has no schemas yet, and cannot check that the broker's topic {topic} "
@@ -74,7 +69,7 @@ def require_unused_ids(config: BrokerConfig, environment: Mapping[str, str]) -> 
         )
 
 
-def _reason(error: ConfigError | KafkaError, topic: str) -> str:
+def _reason(error: Exception, topic: str) -> str:
     if isinstance(error, KafkaError) and error.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         return f"its user needs Describe and Read on the topic {topic}"
     return str(error).rstrip(".")
@@ -115,14 +110,15 @@ def _with_login(properties: Mapping[str, str], environment: Mapping[str, str]) -
 
 
 async def _wait_and_check(settings: ClientSettings, topic: str) -> bool:
-    """Return whether the cluster's topic has schema ids. Raises KafkaError for a lasting error."""
+    """Return whether the cluster's topic has schema ids. Raises an error that would last."""
     reported = ""
     while True:
         cluster = open_cluster(settings)
         try:
             return await _topic_has_ids(cluster, topic)
         except (BrokerUnavailable, KafkaError) as error:
-            if isinstance(error, KafkaError) and error.code not in _TEMPORARY:
+            was_cut = isinstance(error, KafkaError) and error.code is ErrorCode.OFFSET_OUT_OF_RANGE
+            if not (was_cut or is_transient(error)):
                 raise
             message = f"Waiting for the broker, to check that {topic} has no schemas: {error}"
         finally:
