@@ -53,6 +53,17 @@ def test_an_id_means_the_schema_that_its_subject_has(registry, site):
         assert registry.get(f"/schemas/ids/1{query}")["schema"] == V1
 
 
+def test_a_writer_gets_no_id_that_readers_would_take_for_another_schema(registry):
+    assert [registry.register(*each) for each in (("s", V1), (":.site:s", V2))] == [1, 1]
+    assert registry.code("POST", "/subjects/s", {"schema": V2}) == 40403
+    registry.call("DELETE", "/subjects/s")  # its id still means V1
+    assert registry.code("GET", "/subjects/s/versions/latest") == 40401
+    assert registry.get("/subjects/s/versions/1")["schema"] == V2  # a reference needs no id
+    registry.call("DELETE", "/subjects/s?permanent=true")
+    assert registry.call("POST", "/subjects/s", {"schema": V2})["id"] == 1
+    assert registry.get("/subjects/s/versions/latest")["schema"] == V2
+
+
 def test_a_deleted_namesake_is_not_found(registry):
     registry.register(":.site:s", V1)
     registry.call("DELETE", "/subjects/:.site:s")

@@ -210,7 +210,7 @@ class Registry:
                 if name == subject:
                     failure = error
                 continue
-            if known is not None:
+            if known is not None and not state.is_shadowed(known, subject):
                 return known
         state.require_versions(subject, deleted=deleted)
         raise failure

@@ -224,6 +224,8 @@ class State:
         for each in self.namesakes(subject):
             if number == LATEST:
                 version = next(reversed(self.versions(each, deleted=deleted)), None)
+                if version is not None and self.is_shadowed(version, subject):
+                    continue
             else:
                 version = self.find(each, number)
             if version is not None and (deleted or not version.deleted):
@@ -265,6 +267,14 @@ class State:
             if any(each.subject == name for each in versions):
                 return versions
         return self.with_id(subjects.context_of(subject), schema_id)
+
+    def is_shadowed(self, version: Version, subject: str) -> bool:
+        """Return whether an earlier namesake of ``subject`` also has the id of ``version``.
+
+        A writer must not get that id, because readers would decode its records with the other
+        schema.
+        """
+        return all(each.key != version.key for each in self.search_id(version.id, subject))
 
     def with_guid(self, guid: UUID) -> list[Version]:
         return self._resolve(self._by_guid.get(guid))
