@@ -46,6 +46,11 @@ _DURATIONS_SINCE: Final = 1  # ListTransactions versions that added these filter
 _PATTERNS_SINCE: Final = 2
 _PARTITIONS_AT_ONCE: Final = 500
 _FENCE_BACKOFF_SECONDS: Final = 0.1
+_EPOCHS_SINCE: Final = 3  # the InitProducerId version that added the producer's id and epoch
+
+ONGOING: Final = "Ongoing"
+_ABORTED: Final = "CompleteAbort"
+_ABORTING: Final = ("PrepareEpochFence", "PrepareAbort")
 
 
 class TransactionListing(msgspec.Struct, frozen=True):
@@ -181,6 +186,64 @@ async def fence_producer(cluster: ClusterClient, name: str) -> None:
             await asyncio.sleep(_FENCE_BACKOFF_SECONDS)  # the abort is still being written
 
     unwrap(await send_to_coordinators(cluster, [name], send, TRANSACTION), name)
+
+
+async def terminate_transaction(cluster: ClusterClient, ongoing: Transaction) -> bool:
+    """Abort exactly this transaction, and fence its producer. Raises KafkaError.
+
+    Return False if it ended in another way first. Unlike :func:`fence_producer`, this names the
+    producer's epoch in each request, so that the coordinator protects a later producer.
+    """
+    name = ongoing.transactional_id
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + cluster.timeout
+    is_aborting = False
+    backoff = 0.0  # the first look after the bump must precede a restarted producer
+    while loop.time() < deadline:
+        current = unwrap(await describe_transactions(cluster, [name]), name)
+        if current.started_ms != ongoing.started_ms:
+            return is_aborting
+        if current.state == ONGOING:
+            if not await _bump_epoch(cluster, current):
+                return False
+            await asyncio.sleep(backoff)
+            backoff = _FENCE_BACKOFF_SECONDS
+        elif current.state in _ABORTING:
+            is_aborting = True
+            await asyncio.sleep(_FENCE_BACKOFF_SECONDS)
+        elif current.state == _ABORTED:
+            await _bump_epoch(cluster, current)  # a producer can recover from one bump (KIP-360)
+            return True
+        else:
+            return False
+    raise error_for_code(ErrorCode.REQUEST_TIMED_OUT)
+
+
+async def _bump_epoch(cluster: ClusterClient, owner: Transaction) -> bool:
+    """Ask for the epoch after ``owner``'s, which aborts an ongoing transaction. Raises KafkaError.
+
+    Return False if another producer has taken over the transactional id.
+    """
+    name = owner.transactional_id
+    request = InitProducerIdRequest(
+        transactional_id=name,
+        transaction_timeout_ms=owner.timeout_ms,
+        producer_id=owner.producer_id,
+        producer_epoch=owner.producer_epoch,
+    )
+
+    async def send(node: int, ids: list[str]) -> Mapping[str, bool | KafkaError]:
+        response = await cluster.send(
+            request, InitProducerIdResponse, node, min_version=_EPOCHS_SINCE
+        )
+        match response.error_code:
+            case ErrorCode.NONE | ErrorCode.CONCURRENT_TRANSACTIONS:
+                return {name: True}
+            case ErrorCode.PRODUCER_FENCED | ErrorCode.INVALID_PRODUCER_EPOCH:
+                return {name: False}
+        return {name: error_for_code(response.error_code)}
+
+    return unwrap(await send_to_coordinators(cluster, [name], send, TRANSACTION), name)
 
 
 async def describe_producers(

@@ -26,6 +26,7 @@ from kavka.client.diagnostics.group_progress import MARKERS, Gap, Pace
 from kavka.client.diagnostics.group_rebalances import is_repeating
 from kavka.client.diagnostics.health import DEAD_LETTER_ADVICE
 from kavka.protocol.messages.k30004_describe_rebalances import RebalanceDescription
+from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import join, tr
 
 if TYPE_CHECKING:
@@ -596,39 +597,45 @@ def _check_offsets(found: GroupObservation) -> CheckResult:
 
 def _check_transactions(found: GroupObservation) -> CheckResult:
     held = []
+    at_transaction = []
+    waiting = []
     for each in found.now.partitions:
         tp = topic_partition_of(each)
         stable = None if tp is None else found.stable.get(tp)
-        if tp is not None and stable is not None and each.end is not None and stable < each.end:
-            position = (each.offset or 0) + found.gaps.get(tp, Gap()).size
-            readable = stable - position
-            held.append((each, readable))
-    at_transaction = [
-        each for each, readable in held if counted_lag(each.lag or 0) and readable <= MARKERS
-    ]
-    stalled = set(found.progress.stalled)
-    if waiting := [each for each in at_transaction if topic_partition_of(each) in stalled]:
-        return CheckResult(
-            _TRANSACTION,
-            False,
-            tr(
-                "An open transaction is blocking consumers with isolation.level=read_committed in "
-                "%(partitions)s",
-                partitions=format_list(map(_name, waiting)),
-            ),
-            tr(
-                "The transaction is aborted when its transaction.timeout.ms expires. If it stays "
-                "open, run kavka transactions find-hanging --topic %(topic)s, then kavka "
-                "transactions abort",
-                topic=waiting[0].topic,
-            ),
+        if tp is None or stable is None or each.end is None or stable >= each.end:
+            continue
+        held.append(each)
+        if each.offset is None:  # its consumer may be anywhere
+            is_at_transaction = True
+            is_waiting = _blocks_from_the_start(found, tp)
+        else:
+            readable = stable - each.offset - found.gaps.get(tp, Gap()).size
+            is_at_transaction = bool(counted_lag(each.lag or 0)) and readable <= MARKERS
+            is_waiting = is_at_transaction and tp in found.progress.stalled
+        if is_at_transaction:
+            at_transaction.append(each)
+        if is_waiting:
+            waiting.append(each)
+    if waiting:
+        text = tr(
+            "An open transaction is blocking consumers with isolation.level=read_committed in "
+            "%(partitions)s",
+            partitions=format_list(map(_name, waiting)),
         )
+        return CheckResult(_TRANSACTION, False, text, _abort_advice(waiting[0]))
+    if uncommitted := [each for each in at_transaction if each.offset is None]:
+        text = tr(
+            "Possibly: a transaction is open in %(partitions)s, where the group has no committed "
+            "offset. Consumers with isolation.level=read_committed cannot read past it",
+            partitions=format_list(map(_name, uncommitted)),
+        )
+        return CheckResult(_TRANSACTION, None, text, _abort_advice(uncommitted[0]))
     if at_transaction and not found.progress.paces:
         names = format_list(map(_name, at_transaction))
         text = tr("Cannot tell: a transaction is open in %(partitions)s", partitions=names)
         return CheckResult(_TRANSACTION, None, text)
     if held:
-        names = format_list(_name(each) for each, _ in held)
+        names = format_list(map(_name, held))
         return CheckResult(
             _TRANSACTION,
             True,
@@ -637,3 +644,21 @@ def _check_transactions(found: GroupObservation) -> CheckResult:
     if found.now.is_partial:
         return CheckResult(_TRANSACTION, None, tr("Unknown: some partitions are unavailable"))
     return CheckResult(_TRANSACTION, True, tr("No"))
+
+
+def _blocks_from_the_start(found: GroupObservation, tp: TopicPartition) -> bool:
+    """Return whether a partition begins with a transaction that has been open for long."""
+    stable = found.stable[tp]
+    first_recent = found.recent.get(tp, stable)
+    is_old = first_recent < 0 or first_recent > stable
+    return is_old and found.starts.get(tp) == stable
+
+
+def _abort_advice(blocked: PartitionLag) -> str:
+    return tr(
+        "The transaction is aborted when its transaction.timeout.ms expires. To abort it sooner, "
+        "use the console's Transactions page or kavka transactions forceTerminateTransaction. If "
+        "it is not listed, run kavka transactions find-hanging --topic %(topic)s, then kavka "
+        "transactions abort",
+        topic=blocked.topic,
+    )

@@ -54,6 +54,8 @@ class GroupObservation(msgspec.Struct):
     starts: Mapping[TopicPartition, int] = {}
     stable: Mapping[TopicPartition, int] = {}
     """Last stable offsets (LSO), which ``read_committed`` consumers cannot read past."""
+    recent: Mapping[TopicPartition, int] = {}
+    """The first offsets of the last :data:`STALL_SECONDS`, or -1 if all records are older."""
     gaps: Mapping[TopicPartition, Gap] = {}
     rebalances: list[RebalanceDescription] | None = None
     awaited: list[AwaitedMember] = []
@@ -101,7 +103,9 @@ async def observe(
         seconds = 0.0
     tps = _partitions(now)
     stall_ms = int((time.time() - STALL_SECONDS) * 1000)
-    recent = await list_offsets(cluster, dict.fromkeys(tps, stall_ms)) if seconds else {}
+    has_uncommitted = any(each.end and each.offset is None for each in now.partitions)
+    dated = tps if seconds or has_uncommitted else []
+    recent = await list_offsets(cluster, dict.fromkeys(dated, stall_ms))
     stable = await list_offsets(cluster, dict.fromkeys(tps, LATEST), committed=True)
     described = await describe_topics(cluster, sorted({each.topic for each in tps}))
     topics = [each for each in described.values() if isinstance(each, Topic)]
@@ -118,6 +122,7 @@ async def observe(
         progress=measure(samples, _offsets(recent), _offsets(stable), gaps),
         starts=starts,
         stable=_offsets(stable),
+        recent=_offsets(recent),
         gaps=gaps,
         rebalances=None if history is None else history.rebalances,
         awaited=[] if history is None else history.awaited,

@@ -1,4 +1,4 @@
-"""``/transactions``: list transactional IDs, and find and abort hanging transactions."""
+"""``/transactions``: list transactional IDs, and abort open and hanging transactions."""
 
 import time
 from collections import defaultdict
@@ -9,6 +9,7 @@ import msgspec
 
 from kavka.client.admin.topics import Topic, describe_topics, list_topics
 from kavka.client.admin.transactions import (
+    ONGOING,
     OpenTransaction,
     ProducerState,
     Transaction,
@@ -17,6 +18,7 @@ from kavka.client.admin.transactions import (
     describe_transactions,
     find_hanging,
     list_transactions,
+    terminate_transaction,
 )
 from kavka.client.errors import error_for_code, unwrap
 from kavka.management.api.models import Failure, ListQuery, Page, failure_of, page_of
@@ -89,16 +91,7 @@ class TransactionInfo(msgspec.Struct):
 @get("/transactions/{transaction}")
 async def describe(call: Call, transaction: str) -> TransactionInfo:
     """Describe a transactional ID and the partitions of its open transaction."""
-    # Check that the transaction state topic exists, because FindCoordinator would create it.
-    log = await _transaction_log(call)
-    found: Transaction | KafkaError = error_for_code(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
-    if isinstance(log, Topic) or log.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-        found = (await describe_transactions(call.cluster, [transaction]))[transaction]
-    if isinstance(found, KafkaError):
-        if found.code is ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
-            message = tr("Transactional ID %(name)s does not exist", name=repr(transaction))
-            raise Problem(404, found.code.name, message)
-        raise found
+    found = await _find(call, transaction)
     producers = await describe_producers(call.cluster, found.partitions)
     return TransactionInfo(
         transaction,
@@ -113,6 +106,44 @@ async def describe(call: Call, transaction: str) -> TransactionInfo:
             for tp in sorted(found.partitions)
         ],
     )
+
+
+class Termination(msgspec.Struct, forbid_unknown_fields=True):
+    """Open transaction to abort, identified by the ``started_ms`` of its transactional ID."""
+
+    started_ms: int
+
+
+@post("/transactions/{transaction}:terminate")
+async def terminate(
+    call: Call, transaction: str, body: Termination, *, dry_run: bool = False
+) -> None:
+    """Abort an open transaction and fence its producer. Requires WRITE on the transactional ID.
+
+    The status is 409 if that transaction has ended, even if a later one is open.
+    """
+    if not dry_run:
+        auditing.set_action("AbortTransaction", f"TransactionalId:{transaction}")
+    found = await _find(call, transaction)
+    is_open = found.state == ONGOING and found.started_ms == body.started_ms
+    if is_open and (dry_run or await terminate_transaction(call.cluster, found)):
+        return
+    message = tr("This transaction has already ended. Check the present state")
+    raise Problem(409, ErrorCode.INVALID_TXN_STATE.name, message)
+
+
+async def _find(call: Call, transaction: str) -> Transaction:
+    # Check that the transaction state topic exists, because FindCoordinator would create it.
+    log = await _transaction_log(call)
+    found: Transaction | KafkaError = error_for_code(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND)
+    if isinstance(log, Topic) or log.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+        found = (await describe_transactions(call.cluster, [transaction]))[transaction]
+    if isinstance(found, KafkaError):
+        if found.code is ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+            message = tr("Transactional ID %(name)s does not exist", name=repr(transaction))
+            raise Problem(404, found.code.name, message)
+        raise found
+    return found
 
 
 async def _transaction_log(call: Call) -> Topic | KafkaError:
@@ -257,9 +288,7 @@ async def abort(call: Call, body: Abort, *, dry_run: bool = False) -> HangingTra
         raise Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, message, "start_offset")
     found = OpenTransaction(tp, producer)
     if found not in await _find_hanging(call, [tp], _ANY_AGE_MS):
-        message = tr(
-            "This transaction is not hanging. Its coordinator will abort it if it times out"
-        )
+        message = tr("This transaction is not hanging. Abort it through its transactional ID")
         raise Problem(409, ErrorCode.INVALID_TXN_STATE.name, message)
     if not dry_run:
         await abort_transaction(

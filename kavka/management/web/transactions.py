@@ -10,14 +10,18 @@ from kavka.client.admin.transactions import Transaction, describe_transactions
 from kavka.management.api.transactions import (
     Abort,
     HangingQuery,
+    Termination,
     TransactionQuery,
     abort,
     describe,
     hanging,
     list_,
+    terminate,
 )
 from kavka.management.http.routes import Call, get, post
+from kavka.management.http.signature import segment
 from kavka.management.problems import problem_of
+from kavka.management.web.forms import converted
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import tr
 
@@ -45,8 +49,34 @@ async def transactions(call: Call, query: TransactionQuery) -> Response:
 @get("/transactions/{transaction}")
 async def show(call: Call, transaction: str) -> Response:
     """Show one transactional ID."""
+    return await _render(call, transaction)
+
+
+async def _render(call: Call, transaction: str, error: str = "") -> Response:
     found = await describe(call, transaction)
-    return page(call, "transaction", found=found, open_for=_open_for(found.state, found.started_ms))
+    open_for = _open_for(found.state, found.started_ms)
+    return page(call, "transaction", found=found, open_for=open_for, error=error)
+
+
+@post("/transactions/{transaction}")
+async def abort_open(call: Call, transaction: str) -> Response:
+    """Abort the transaction that the page showed, after a confirmation."""
+    fields = await call.form()
+    effect = tr(
+        "Consumers that use read_committed will skip this transaction's messages. Its producer is "
+        "fenced: if it is still running, it fails and must be restarted. This cannot be undone."
+    )
+    try:
+        shown = converted({"started_ms": fields.get("started_ms")}, Termination)
+        await terminate(call, transaction, shown, dry_run=True)
+        if confirmation := await confirmation_page(
+            call, tr("Abort transaction"), [transaction], effect
+        ):
+            return confirmation
+        await terminate(call, transaction, shown)
+    except Exception as failure:
+        return await _render(call, transaction, form_error(failure))
+    return redirect(f"/transactions/{segment(transaction)}", "aborted")
 
 
 def _open_for(state: str, started_ms: int | None) -> float | None:
