@@ -32,6 +32,8 @@ _FIRST_FETCH_BYTES: Final = 4096  # small, since a broker fills it up with recor
 _UNREADABLE: Final = (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.CORRUPT_MESSAGE)
 """The errors of a fetch that must not prevent a deletion."""
 
+type _Offsets = dict[TopicPartition, int | KafkaError]
+
 
 async def purge_topic(
     cluster: ClusterClient,
@@ -62,30 +64,46 @@ async def purge_topic(
         raise KafkaError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, message)
     _check_limit(len(tps), before_offset, before_time)
     await _require_delete_policy(cluster, topic)
-    starts = await _offsets(cluster, tps, EARLIEST)
-    ends = starts | await _offsets(cluster, _known(starts), LATEST)
-    if before_time is not None:
-        # The high watermarks were read first, so a record that arrives meanwhile is kept.
-        first_kept = await _offsets(cluster, _known(ends), before_time)
-        ends |= {tp: offset for tp, offset in first_kept.items() if offset != _NO_OFFSET}
-        if is_past:
-            first = _known(starts)
-            doomed = {
-                tp: range(first[tp], end) for tp, end in _known(ends).items() if end > first[tp]
-            }
-            ends |= await _of_unknown_age(cluster, doomed)
+    starts, ends = await _bounds(cluster, tps, before_time)
+    if is_past:
+        first = _known(starts)
+        doomed = {tp: range(first[tp], end) for tp, end in _known(ends).items() if end > first[tp]}
+        ends |= await _of_unknown_age(cluster, doomed)
     if before_offset is not None:
         ends |= {tp: _in_range(tp, before_offset, end) for tp, end in _known(ends).items()}
     if not dry_run:
         is_whole = before_offset is None and before_time is None
         limits = {tp: LATEST if is_whole else end for tp, end in _known(ends).items()}
         ends |= await delete_records(cluster, limits)
+    ranges = _ranges(starts, ends)
+    return {tp.partition: ranges[tp] for tp in tps}
+
+
+async def records_before(
+    cluster: ClusterClient, tps: Iterable[TopicPartition], before_time: int
+) -> dict[TopicPartition, range | KafkaError]:
+    """Return each partition's offsets before its first record at or after a time (Unix ms)."""
+    return _ranges(*await _bounds(cluster, tps, before_time))
+
+
+async def _bounds(
+    cluster: ClusterClient, tps: Iterable[TopicPartition], before_time: int | None
+) -> tuple[_Offsets, _Offsets]:
+    """Return where the partitions start, and where their records before a time end."""
+    starts = await _offsets(cluster, tps, EARLIEST)
+    ends = starts | await _offsets(cluster, _known(starts), LATEST)
+    if before_time is not None:
+        # The high watermarks were read first, so a record that arrives meanwhile is kept.
+        first_kept = await _offsets(cluster, _known(ends), before_time)
+        ends |= {tp: offset for tp, offset in first_kept.items() if offset != _NO_OFFSET}
+    return starts, ends
+
+
+def _ranges(starts: _Offsets, ends: _Offsets) -> dict[TopicPartition, range | KafkaError]:
     available = _known(starts)
     return {
-        tp.partition: end
-        if isinstance(end := ends[tp], KafkaError)
-        else range(available[tp], max(available[tp], end))
-        for tp in tps
+        tp: end if isinstance(end, KafkaError) else range(available[tp], max(available[tp], end))
+        for tp, end in ends.items()
     }
 
 

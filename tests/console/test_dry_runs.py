@@ -16,6 +16,7 @@ from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.console_pages import submit
 from tests.support.dry_runs import API, Change, changing_routes, check_routes
+from tests.support.open_transactions import open_transaction
 from tests.support.tls_broker import TlsBroker, tls_broker
 
 PASSWORD = "Gooseberry-7"
@@ -84,6 +85,7 @@ def test_no_route_changes_anything_in_a_dry_run(own_broker: TlsBroker) -> None:
         return {
             **{path: get(path).text for path in READABLE_STATE},
             "tasks": [each["id"] for each in get("tasks").json["items"]],
+            "open": get("transactions?states=Ongoing").json["total"],
             "hanging": len(hanging),
             "acknowledged": [e["id"] for e in get("alarms").json["open"] if e["acknowledged_by"]],
             "notifications": process.log().count("test notification"),
@@ -92,7 +94,7 @@ def test_no_route_changes_anything_in_a_dry_run(own_broker: TlsBroker) -> None:
 
     def changes() -> Iterator[Change]:
         yield Change("POST /session", {"name": "admin", "password": secured.secret("admin")})
-        yield from topic_changes(process)
+        yield from topic_changes(process, get)
         yield from access_changes(get)
         yield from alarm_changes(get)
         yield from broker_changes(own_broker, get)
@@ -101,7 +103,7 @@ def test_no_route_changes_anything_in_a_dry_run(own_broker: TlsBroker) -> None:
     check_routes(browser, "broker", changes(), state)
 
 
-def topic_changes(process) -> Iterator[Change]:
+def topic_changes(process, get) -> Iterator[Change]:
     names = {"topic": "a", "group": "g"}
     yield Change("POST /topics", {"topics": [{"name": "a", "partitions": 1}]})
     yield Change("POST /topics:import", {"file": "name\nb\n"}, is_upload=True)
@@ -121,6 +123,11 @@ def topic_changes(process) -> Iterator[Change]:
     yield Change("DELETE /topics/{topic}", None, names)
     yield Change("POST /topics:delete", {"topics": ["b", "missing", "__consumer_offsets"]})
     yield Change("POST /transactions:abort", {"topic": "stuck", "partition": 0, "start_offset": 0})
+    yield Change("PUT /topics:retention", {"retention_ms": 10**12})
+    yield Change("POST /topics", {"topics": [{"name": "c", "partitions": 1}]})
+    open_transaction(process.bootstrap, "open", "c")
+    started = {"started_ms": get("transactions/open").json["started_ms"]}
+    yield Change("POST /transactions/{transaction}:terminate", started, {"transaction": "open"})
 
 
 def access_changes(get) -> Iterator[Change]:

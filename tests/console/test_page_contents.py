@@ -20,7 +20,7 @@ def test_the_creation_dialog_offers_a_free_name_and_the_limits(browser: Browser)
 
     name = offered()
     shown = submit(browser, "/topics:create", name=name, synchronous_flush="true").text
-    assert "Created." in shown and "A topic can have 1 to 100 partitions." in shown
+    assert "Created." in shown and "A topic can have 1 to 10,000 partitions." in shown
     assert re.search(r"Synchronous flush</dt>\s*<dd>yes", shown)
     assert offered() != name
 

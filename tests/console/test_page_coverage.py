@@ -19,6 +19,7 @@ PAGE_OF = {
     "/groups/{group}(/offsets:(reset|delete))?": "/consumers/{group}",
     "/groups/{group}/configs": "/consumers/{group}/settings",
     "/instances/{instance}(:extend)?": "/instances/{instance}",
+    "/instances/{instance}/retention": "/instances/{instance}/retention",
     "/listeners/{listener}(/sources|/users|/addresses|:probe)": "/access/listeners/{listener}",
     "/manager-password|/roles/{user}|/users/{user}": "/access/users",
     "/principals/{principal}/acls:preset": "/access/acls/{principal}",
@@ -33,6 +34,8 @@ PAGE_OF = {
     "/topics/{topic}/records": "/topics/{topic}/messages",
     "/topics/{topic}/records:purge": "/topics/{topic}/purge",
     "/topics:import": "/topics:transfer",
+    "/topics:retention": "/topics:retention",
+    "/transactions/{transaction}:terminate": "/transactions/{transaction}",
     "/transactions:abort": "/transactions:hanging",
 }
 """For each pattern of API paths, the path to which the console posts the equivalent form."""

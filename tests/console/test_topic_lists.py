@@ -4,10 +4,13 @@ import json
 import re
 
 import pytest
+import yaml
 
+from kavka.client.admin import topic_lists
 from kavka.client.admin.topic_lists import TopicDefinition, decode_topics, encode_topics
+from tests.console.conftest import ANYWHERE
+from tests.support.broker_process import running_broker
 from tests.support.browser import Browser, HttpResponse
-from tests.support.prerequisites import require_module
 
 TOPICS = "/api/v1/topics"
 LISTED = [
@@ -32,7 +35,7 @@ def exported(browser: Browser, format: str = "json") -> list[TopicDefinition]:
     return sorted((each for each in found if "listed" in each.name), key=lambda each: each.name)
 
 
-@pytest.mark.parametrize("format", ["csv", "json"])
+@pytest.mark.parametrize("format", ["csv", "json", "yaml"])
 def test_an_imported_list_is_exported_unchanged(browser: Browser, format: str) -> None:
     browser.send("POST", TOPICS, {"topics": [{"name": "not-in-the-file"}]})
     text = encode_topics(LISTED, format).decode()
@@ -72,7 +75,6 @@ def test_a_list_must_be_utf8() -> None:
 
 
 def test_yaml_has_the_same_content_as_json() -> None:
-    yaml = require_module("yaml")
     for topics in (LISTED, []):
         assert yaml.safe_load(encode_topics(topics, "yaml")) == json.loads(
             encode_topics(topics, "json")
@@ -101,7 +103,12 @@ def test_a_list_saved_by_a_spreadsheet_is_read() -> None:
         ("\nname;retention_ms\na;1.000", "Line 3: the retention_ms '1.000' may have a fraction"),
         ("name,partitions\na,3\nb,4\nTotal,7", "Line 4: Total looks like a spreadsheet's sum"),
         ('[{"name": "a"}, {"name": "b", "partitions": 0}]', 'entry 2, {"name": "b"'),
-        ("- name: a", "YAML cannot be imported"),
+        ("- name: a\n- name: b\n  partitions: 0", r"Entry 2: .*\(partitions\)"),
+        ("- name: a\n  retention: 5", "Entry 1: .*unknown field `retention`"),
+        ("- name: a\n partitions: 1", "no YAML list of topics: .*line 2"),
+        ("- orders", "no YAML list"),
+        pytest.param("- " * 5000, "no YAML list", id="deep"),
+        ("- &a {name: a}\n- *a", "aliases are not supported"),
     ],
 )
 def test_an_invalid_list_is_rejected_with_the_reason(text: str, reason: str) -> None:
@@ -118,6 +125,67 @@ def test_a_broker_without_a_flavour_limits_only_single_topics(browser: Browser) 
     assert browser.get(f"{TOPICS}:limits").json == {
         "max_partitions": None,
         "remain_partitions": None,
-        "topic_max_partitions": 100,
-        "new_topic_max_partitions": 100,
+        "topic_max_partitions": 10_000,
+        "new_topic_max_partitions": 10_000,
     }
+
+
+def test_the_size_of_yaml_is_bounded(monkeypatch) -> None:
+    monkeypatch.setattr(topic_lists, "_YAML_NODES_MAX", 6)
+    assert decode_topics(b"- name: a")
+    with pytest.raises(ValueError, match="too long for YAML"):
+        decode_topics(b"- name: a\n- name: b")
+
+
+def test_yaml_as_people_write_it_is_read() -> None:
+    text = (
+        "# Our topics\r\n---\r\n- name: no\r\n  partitions: 3  # for now\r\n  retention_ms:\r\n"
+        "  configs:\r\n    segment.ms: 1000\r\n    preallocate: true\r\n"
+        "- {name: 010}\r\n- name: null"
+    )
+    assert decode_topics(text.encode("utf-8-sig")) == [
+        TopicDefinition("no", 3, configs={"segment.ms": "1000", "preallocate": "true"}),
+        TopicDefinition("010"),
+        TopicDefinition("null"),
+    ]
+
+
+@pytest.mark.parametrize("format", ["csv", "json", "yaml"])
+def test_an_import_restores_exactly_the_overrides(tmp_path, format: str) -> None:
+    overrides = {"plain": {}, "own": {"retention.ms": "259200000", "min.insync.replicas": "2"}}
+    with running_broker(
+        tmp_path / "data", {**ANYWHERE, "log.flush.interval.messages": "1"}
+    ) as broker:
+        browser = Browser(broker.console)
+        topics = [{"name": name, "configs": each} for name, each in overrides.items()]
+        browser.send("POST", TOPICS, {"topics": topics})
+        text = browser.get(f"{TOPICS}:export?format={format}").text
+        browser.send("POST", f"{TOPICS}:delete", {"topics": list(overrides)})
+        assert upload(browser, f"{TOPICS}:import", file=text).json["done"]
+        for name, expected in overrides.items():
+            settings = browser.get(f"{TOPICS}/{name}/configs").json["settings"]
+            own = (each for each in settings if each["source"] == "DYNAMIC_TOPIC_CONFIG")
+            assert {each["name"]: each["value"] for each in own} == expected
+
+
+def test_an_import_with_a_rejected_topic_is_not_done(browser: Browser) -> None:
+    text = "name,replicas\nfits,1\ntoo-many-replicas,2"
+    response = upload(browser, f"{TOPICS}:import", file=text).json
+    assert [each["done"] for each in response["results"]] == [True, False]
+    assert response["done"] is False
+
+
+@pytest.mark.parametrize("flavour", ["none", "100"])
+def test_the_default_profile_has_caps_only_with_a_flavour(browser: Browser, flavour: str) -> None:
+    def set_flavour(value: str | None) -> None:
+        body = {"configs": {"instance.flavour": value}}
+        assert browser.send("PATCH", "/api/v1/brokers/1/configs", body).status == 204
+
+    large = [{"partitions": 120}, {"retention_hours": 720}, {"replicas": 4}]
+    body = {"topics": [{"name": f"large-{at}", **each} for at, each in enumerate(large)]}
+    set_flavour(flavour)
+    results = browser.send("POST", f"{TOPICS}?dry_run=true", body).json["results"]
+    set_flavour(None)
+    codes = [each["error"] and each["error"]["code"] for each in results]
+    uncapped = [None, None, "INVALID_REPLICATION_FACTOR"]
+    assert codes == (uncapped if flavour == "none" else ["POLICY_VIOLATION"] * 3)

@@ -19,7 +19,8 @@ def test_no_route_changes_an_instance_in_a_dry_run(home: Home, browser: Browser)
     def state() -> object:
         for name in ("spare", "added"):
             finish(home.folder(name))
-        return home.all(), (home.path / JOURNAL).read_text()
+        retention = browser.get("/api/v1/instances/spare/retention").text
+        return home.all(), (home.path / JOURNAL).read_text(), retention
 
     check_routes(browser, "instance", changes(home, spare), state)
 
@@ -27,6 +28,7 @@ def test_no_route_changes_an_instance_in_a_dry_run(home: Home, browser: Browser)
 def changes(home: Home, spare: Folder) -> Iterator[Change]:
     names = {"instance": "spare"}
     yield Change("PATCH /instances/{instance}", {"description": "edited"}, names)
+    yield Change("PUT /instances/{instance}/retention", {"retention_ms": 10**12}, names)
     storage = {"storage": spare.read().storage + 300}
     yield Change("POST /instances/{instance}:extend", storage, names, same_response=False)
     for name in ("failed-1", "failed-2"):

@@ -6,6 +6,7 @@ import re
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
+import yaml
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.topics import list_topics
@@ -26,14 +27,18 @@ _RETENTION: Final = "retention.ms"
 _MIN_ISR: Final = "min.insync.replicas"
 _FLUSH: Final = "flush.messages"
 _FIELD: Final = re.compile(r" - at `\$\.?(.*)`")
+_YAML_START: Final = re.compile(r"(?:#.*+\s*+)*+(?:-|---)\s")  # after any comments
+_YAML_NODES_MAX: Final = 300_000  # 10,000 topics with seven configs each; a node takes about 600 B
+_YAML_NULLS: Final = ("", "~", "null")
 _SUM_LABEL: Final = re.compile(r"(sub|grand)?[._-]?totals?|sum(me)?|gesamt|totale", re.IGNORECASE)
 
 
 class TopicDefinition(msgspec.Struct, forbid_unknown_fields=True):
     """A topic's entry in an exported or imported topic list.
 
-    ``configs`` holds the topic's config overrides, except those that the other fields represent. In
-    an export, the config fields are null if the user may not read the topic's configs.
+    The config fields hold only overrides, so that an imported topic inherits what the exported one
+    did. ``configs`` has those that no other field represents. In an export, the config fields are
+    null if the user may not read the topic's configs.
     """
 
     name: str
@@ -63,28 +68,28 @@ async def topic_definitions(cluster: ClusterClient) -> list[TopicDefinition]:
         each = TopicDefinition(topic.name, len(topic.partitions), topic.replication_factor)
         settings = described[topic.name]
         if not isinstance(settings, KafkaError):
-            values = {one.name: one.value or "" for one in settings}
-            each.retention_ms = int(values[_RETENTION])
-            each.synchronous_replication = replicates_synchronously(
-                topic.replication_factor, int(values[_MIN_ISR])
-            )
-            each.synchronous_flush = values[_FLUSH] == "1"
-            has_column = {
-                _RETENTION: True,
-                _MIN_ISR: each.synchronous_replication,
-                _FLUSH: each.synchronous_flush,
-            }
-            each.configs = {
-                one.name: values[one.name]
-                for one in settings
-                if one.source == _OVERRIDE and not has_column.get(one.name)
-            }
+            overrides = {one.name: one.value or "" for one in settings if one.source == _OVERRIDE}
+            _set_overrides(each, overrides)
         elif settings.code != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             if settings.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
                 continue  # deleted since it was listed
             raise settings
         found.append(each)
     return found
+
+
+def _set_overrides(topic: TopicDefinition, configs: dict[str, str]) -> None:
+    """Move the overrides that have a field of their own there, and keep the rest as ``configs``."""
+    if _RETENTION in configs:
+        topic.retention_ms = int(configs.pop(_RETENTION))
+    is_replicated = topic.replicas != 1
+    topic.synchronous_replication = is_replicated and configs.get(_MIN_ISR) == str(topic.replicas)
+    if topic.synchronous_replication:
+        del configs[_MIN_ISR]
+    topic.synchronous_flush = configs.get(_FLUSH) == "1"
+    if topic.synchronous_flush:
+        del configs[_FLUSH]
+    topic.configs = configs
 
 
 def encode_topics(topics: list[TopicDefinition], format: Format) -> bytes:
@@ -110,7 +115,7 @@ def _json(value: object) -> str:
 
 
 def decode_topics(data: bytes, warn: Warn = lambda _: None) -> list[TopicDefinition]:
-    """Parse a topic list in CSV or JSON. Raises ValueError with a message for the user.
+    """Parse a topic list in any format. Raises ValueError with a message for the user.
 
     ``warn`` is told which parts of a CSV file are ignored.
     """
@@ -119,9 +124,9 @@ def decode_topics(data: bytes, warn: Warn = lambda _: None) -> list[TopicDefinit
     except text_files.TextError:
         raise ValueError(tr("The topic list is not UTF-8 text. Save the file as UTF-8")) from None
     start = text.lstrip()
-    if start.startswith("- "):
-        raise ValueError(tr("YAML cannot be imported. Export the list as CSV or JSON"))
-    if start.startswith(("[", "{")):
+    if _YAML_START.match(start):
+        topics = _from_yaml(text)
+    elif start.startswith(("[", "{")):
         entries = decode_json(start, list[msgspec.Raw])
         topics = text_files.json_entries(entries, TopicDefinition)
     else:
@@ -135,6 +140,38 @@ def decode_topics(data: bytes, warn: Warn = lambda _: None) -> list[TopicDefinit
         if each.name in seen:
             raise ValueError(tr("Topic %(name)s is listed twice", name=each.name))
         seen.add(each.name)
+    return topics
+
+
+class _TextLoader(yaml.BaseLoader):
+    """YAML loader that leaves each value as text, so that names such as ``no`` and ``010`` stay."""
+
+    _count = 0
+
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
+        self._count += 1
+        if self._count > _YAML_NODES_MAX:
+            raise ValueError(tr("This list is too long for YAML. Use CSV or JSON"))
+        if self.check_event(yaml.AliasEvent):  # aliases can multiply the size of a file
+            raise ValueError(tr("YAML aliases are not supported. Write out their values"))
+        return super().compose_node(parent, index)
+
+
+def _from_yaml(text: str) -> list[TopicDefinition]:
+    try:
+        entries = msgspec.convert(yaml.load(text, _TextLoader), list[dict[str, Any]])
+    except (yaml.YAMLError, msgspec.ValidationError, RecursionError) as error:
+        reason = " ".join(str(error).split())
+        raise ValueError(tr("This is no YAML list of topics: %(reason)s", reason=reason)) from None
+    topics = []
+    for number, entry in enumerate(entries, 1):
+        fields = {k: v for k, v in entry.items() if k == "name" or v not in _YAML_NULLS}
+        try:
+            topics.append(msgspec.convert(fields, TopicDefinition, strict=False))
+        except msgspec.ValidationError as error:
+            reason = _FIELD.sub(r" (\1)", str(error))
+            message = tr("Entry %(number)s: %(reason)s", number=number, reason=reason)
+            raise ValueError(message) from None
     return topics
 
 

@@ -23,7 +23,7 @@ from kavka.client.admin.configs import (
     describe_configs,
 )
 from kavka.client.admin.roles import cluster_operations
-from kavka.client.errors import unwrap
+from kavka.client.errors import raise_on_error, unwrap
 from kavka.management.api.models import (
     Failure,
     ListQuery,
@@ -35,6 +35,11 @@ from kavka.management.api.models import (
 from kavka.management.http.routes import Call, get, patch
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k18_api_versions import ApiVersionsRequest, ApiVersionsResponse
+from kavka.protocol.messages.k32_describe_configs import (
+    DescribeConfigsRequest,
+    DescribeConfigsResource,
+    DescribeConfigsResponse,
+)
 from kavka.protocol.messages.k30001_describe_connections import (
     DescribeConnectionsRequest,
     DescribeConnectionsResponse,
@@ -173,6 +178,19 @@ async def settings_of(call: Call, kind: ConfigResource, name: str) -> Settings:
     """Return the settings of one resource. Raises KafkaError."""
     result = await describe_configs(call.cluster, kind, [name], documentation=True)
     return Settings(unwrap(result, name))
+
+
+async def current_settings(call: Call, *names: str) -> dict[str, str]:
+    """Return those of the named settings that have a value on this console's broker now."""
+    resource = DescribeConfigsResource(
+        resource_type=ConfigResource.BROKER,
+        resource_name=str(call.app.broker_id),
+        configuration_keys=list(names),
+    )
+    request = DescribeConfigsRequest(resources=[resource])
+    (result,) = (await call.app.brokers.send(request, DescribeConfigsResponse)).results
+    raise_on_error(result.error_code, result.error_message)
+    return {each.name: each.value for each in result.configs if each.value is not None}
 
 
 def changes_of(configs: dict[str, str | None]) -> list[Change]:

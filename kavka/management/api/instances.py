@@ -188,7 +188,7 @@ def _is_own(instance: Instance) -> bool:
     return own is not None and own.path.name == instance.id
 
 
-async def _in_thread[T](function: Callable[..., T], *arguments: Any, **options: Any) -> T:
+async def in_thread[T](function: Callable[..., T], *arguments: Any, **options: Any) -> T:
     """Run a blocking instance operation in a thread, converting InstanceError to Problem."""
     try:
         return await asyncio.to_thread(function, *arguments, **options)
@@ -217,14 +217,14 @@ def problem_of(error: InstanceError) -> Problem:
 async def require_running() -> None:
     """Raise Problem if this console's instance is in a state that forbids changing settings."""
     if (folder := views.own_folder()) is not None:
-        instance = await _in_thread(folder.read)
-        await _in_thread(check, Operation.CONFIGURE, instance.name, instance.state)
+        instance = await in_thread(folder.read)
+        await in_thread(check, Operation.CONFIGURE, instance.name, instance.state)
 
 
-async def _writable_folder(call: Call, name: str) -> Folder:
+async def writable_folder(call: Call, name: str) -> Folder:
     """Return an instance's folder. Raises Problem unless the user may change the instance."""
-    folder = await _in_thread((await home_of(call)).find, name)
-    await _require_write_access(call, instance_info(await _in_thread(folder.read)))
+    folder = await in_thread((await home_of(call)).find, name)
+    await _require_write_access(call, instance_info(await in_thread(folder.read)))
     return folder
 
 
@@ -248,7 +248,7 @@ async def list_(call: Call, query: InstanceQuery) -> Page[InstanceInfo]:
     """List the instances on this host, excluding failed creations."""
     home = await home_of(call)
     key, equals, value = query.tag.partition("=")
-    instances = await _in_thread(
+    instances = await in_thread(
         views.select, home, state=query.state, tags={key: value} if equals else None
     )
     return page_of(
@@ -261,12 +261,12 @@ async def list_(call: Call, query: InstanceQuery) -> Page[InstanceInfo]:
 @get("/instances/{instance}")
 async def one(call: Call, instance: str) -> InstanceInfo:
     """Describe an instance, identified by name or ID."""
-    folder = await _in_thread((await home_of(call)).find, instance)
-    current = await _in_thread(views.effective_instance, folder)
+    folder = await in_thread((await home_of(call)).find, instance)
+    current = await in_thread(views.effective_instance, folder)
     used = await usage(folder.path, current)
     info = instance_info(current)
     size = 0 if used is None else used.size
-    info.available_storage_bytes = await _in_thread(available_bytes, folder.path, current, size)
+    info.available_storage_bytes = await in_thread(available_bytes, folder.path, current, size)
     if used is not None:
         info.partition_num, info.used_storage_bytes = used.partitions, used.size
         info.retention_policy, info.enable_auto_topic = used.policy, used.auto_create
@@ -293,8 +293,8 @@ async def create(call: Call, body: operations.InstanceSpec) -> InstanceInfo:
     auditing.set_action(*_audit_labels(Operation.CREATE, body.name))
     home = await home_of(call)
     await _require_write_access(call)
-    folder = await _in_thread(operations.create, home, body, call.user.name)
-    return instance_info(await _in_thread(folder.read))
+    folder = await in_thread(operations.create, home, body, call.user.name)
+    return instance_info(await in_thread(folder.read))
 
 
 @patch("/instances/{instance}")
@@ -307,8 +307,8 @@ async def edit(
     ``busy_with`` field is ``configure``.
     """
     auditing.set_action(*_audit_labels(Operation.EDIT, instance))
-    folder = await _writable_folder(call, instance)
-    changed = await _in_thread(operations.edit, folder, body, call.user.name, dry_run=dry_run)
+    folder = await writable_folder(call, instance)
+    changed = await in_thread(operations.edit, folder, body, call.user.name, dry_run=dry_run)
     return instance_info(changed)
 
 
@@ -334,21 +334,22 @@ async def extend(
     call: Call, instance: str, body: ScalingRequest, *, dry_run: bool = False
 ) -> InstanceInfo:
     """Scale up a running instance. A dry run returns the ``new_addresses`` in advance."""
-    auditing.set_action(*_audit_labels(body.failed or Operation.EXTEND, instance))
+    labels = _audit_labels(body.failed or Operation.EXTEND, instance)
+    auditing.set_action(*labels)
     options = (body.flavour, body.storage, body.brokers, body.failed)
     if sum(each is not None for each in options) != 1:
         message = tr(
             'Specify exactly one of these fields: "flavour", "storage", "brokers", "failed"'
         )
         raise Problem(400, "INVALID_REQUEST", message)
-    folder = await _writable_folder(call, instance)
+    folder = await writable_folder(call, instance)
     user = call.user.name
     if body.failed is not None:
-        changed = await _in_thread(
+        changed = await in_thread(
             operations.recover_extension, folder, Operation(body.failed), user, dry_run=dry_run
         )
     else:
-        changed = await _in_thread(
+        changed = await in_thread(
             operations.extend,
             folder,
             user,
@@ -359,6 +360,8 @@ async def extend(
             cross=body.cross_vpc_addresses,
             dry_run=dry_run,
         )
+    if not dry_run:
+        auditing.log(*labels)  # the progress page is no redirect, which would show the success
     return instance_info(changed)
 
 
@@ -403,9 +406,9 @@ async def act(call: Call, body: InstanceAction, *, dry_run: bool = False) -> Res
                     name=name,
                 )
                 raise Problem(400, "NOT_CONFIRMED", message)
-            folder = await _writable_folder(call, name)
+            folder = await writable_folder(call, name)
             notify = _wake_after_response() if name in own else wake
-            await _in_thread(_begin, folder, body, call.user.name, notify, dry_run=dry_run)
+            await in_thread(_begin, folder, body, call.user.name, notify, dry_run=dry_run)
         except Problem as problem:
             auditing.log(*_audit_labels(body.action, name), auditing.code_of(problem))
             results[position] = Result(name, False, Failure(problem.code, problem.message))
@@ -415,10 +418,16 @@ async def act(call: Call, body: InstanceAction, *, dry_run: bool = False) -> Res
     return Results([results[position] for position in sorted(results)])
 
 
+async def own_instance() -> InstanceInfo | None:
+    """Return this console's instance, without a request to its brokers."""
+    folder = views.own_folder()
+    instance = None if folder is None else await in_thread(folder.try_read)
+    return None if instance is None else instance_info(instance)
+
+
 async def _own_names() -> tuple[str, ...]:
     """Return the ID and the name of this console's instance."""
-    folder = views.own_folder()
-    instance = None if folder is None else await _in_thread(folder.try_read)
+    instance = await own_instance()
     return () if instance is None else (instance.id, instance.name)
 
 
@@ -478,7 +487,7 @@ class FailedCreations(msgspec.Struct):
 @get("/failed-instances")
 async def failed(call: Call) -> FailedCreations:
     """List the instances whose creation failed. Such instances use no storage."""
-    failures = await _in_thread(views.failures, await home_of(call))
+    failures = await in_thread(views.failures, await home_of(call))
     return FailedCreations(
         [FailedCreation(e.id, e.error, e.created_ms) for e in failures], len(failures)
     )
@@ -490,8 +499,8 @@ async def forget_all(call: Call, *, dry_run: bool = False) -> None:
     auditing.set_action(*_audit_labels(Operation.FORGET, "*"))
     home = await home_of(call)
     await _require_write_access(call)
-    for each in await _in_thread(views.failures, home):
-        await _in_thread(
+    for each in await in_thread(views.failures, home):
+        await in_thread(
             operations.delete_failed, home.folder(each.id), call.user.name, dry_run=dry_run
         )
 
@@ -500,6 +509,6 @@ async def forget_all(call: Call, *, dry_run: bool = False) -> None:
 async def forget(call: Call, instance: str, *, dry_run: bool = False) -> None:
     """Delete the record of a failed creation."""
     auditing.set_action(*_audit_labels(Operation.FORGET, instance))
-    folder = await _in_thread((await home_of(call)).find, instance)
+    folder = await in_thread((await home_of(call)).find, instance)
     await _require_write_access(call)
-    await _in_thread(operations.delete_failed, folder, call.user.name, dry_run=dry_run)
+    await in_thread(operations.delete_failed, folder, call.user.name, dry_run=dry_run)

@@ -9,6 +9,7 @@ RESOURCES: Final = (
     "brokers",
     "topics",
     "topic_lists",
+    "retention",
     "records",
     "groups",
     "transactions",

@@ -1,11 +1,11 @@
 """REST endpoints for the partition limits, and for exporting and importing topic definitions."""
 
+import asyncio
 from typing import Final
 
 import msgspec
 from starlette.responses import Response
 
-from kavka.client.admin.configs import ConfigResource
 from kavka.client.admin.topic_lists import (
     Format,
     TopicDefinition,
@@ -13,19 +13,14 @@ from kavka.client.admin.topic_lists import (
     encode_topics,
     topic_definitions,
 )
-from kavka.client.errors import raise_on_error
 from kavka.config.flavours import FLAVOURS, Flavour
-from kavka.config.profiles import profile_of
+from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
+from kavka.management.api.brokers import current_settings
 from kavka.management.api.models import Results
-from kavka.management.api.topics import TopicCreation, TopicSpec, create
+from kavka.management.api.topics import TopicCreation, TopicSpec, create, current_profile
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
-from kavka.protocol.messages.k32_describe_configs import (
-    DescribeConfigsRequest,
-    DescribeConfigsResource,
-    DescribeConfigsResponse,
-)
 from kavka.runtime.texts import tr
 
 _MEDIA_TYPES: Final = {"csv": "text/csv", "json": "application/json", "yaml": "application/yaml"}
@@ -49,11 +44,11 @@ class PartitionLimits(msgspec.Struct):
 @get("/topics:limits")
 async def limits(call: Call) -> PartitionLimits:
     """Get the limits on partitions, and how many can still be created."""
-    profile, flavour = profile_of(call.app.config), await current_flavour(call)
-    found = PartitionLimits(
-        None, None, profile.partitions_of_topic_max, profile.partitions_of_new_topic_max
-    )
-    if flavour is not None:
+    found = PartitionLimits(None, None, PARTITIONS_PER_TOPIC_MAX, PARTITIONS_PER_TOPIC_MAX)
+    if caps := (await current_profile(call)).caps:
+        found.topic_max_partitions = caps.partitions
+        found.new_topic_max_partitions = caps.new_partitions
+    if (flavour := await current_flavour(call)) is not None:
         # Topics that the user may not see count too.
         response = await call.app.brokers.send(MetadataRequest(topics=None), MetadataResponse)
         used = sum(len(each.partitions) for each in response.topics if not each.is_internal)
@@ -71,19 +66,6 @@ async def current_flavour(call: Call) -> Flavour | None:
     return FLAVOURS.get(settings.get("instance.flavour", ""))
 
 
-async def current_settings(call: Call, *names: str) -> dict[str, str]:
-    """Return those of the named settings that have a value on this console's broker now."""
-    resource = DescribeConfigsResource(
-        resource_type=ConfigResource.BROKER,
-        resource_name=str(call.app.broker_id),
-        configuration_keys=list(names),
-    )
-    request = DescribeConfigsRequest(resources=[resource])
-    (result,) = (await call.app.brokers.send(request, DescribeConfigsResponse)).results
-    raise_on_error(result.error_code, result.error_message)
-    return {each.name: each.value for each in result.configs if each.value is not None}
-
-
 class ExportQuery(msgspec.Struct, forbid_unknown_fields=True):
     """Format of the exported topic list."""
 
@@ -99,15 +81,19 @@ async def export(call: Call, query: ExportQuery) -> Response:
 
 
 class TopicListUpload(msgspec.Struct):
-    """A topic list in CSV or JSON, as exported. Only ``name`` is required for each topic."""
+    """A topic list in CSV, JSON or YAML, as exported. Only ``name`` is required for each topic."""
 
     file: bytes
 
 
 class ImportResults(Results):
-    """Results for the topics of a list. ``warnings`` names the ignored columns and lines."""
+    """Results for the topics of a list. ``warnings`` names the ignored columns and lines.
+
+    ``done`` is false if any topic was not created, even because it exists already.
+    """
 
     warnings: list[str]
+    done: bool
 
 
 @post("/topics:import")
@@ -118,7 +104,8 @@ async def import_(call: Call, files: TopicListUpload, *, dry_run: bool = False) 
     """
     warnings: list[str] = []
     try:
-        specs = [_spec(each) for each in decode_topics(files.file, warnings.append)]
+        listed = await asyncio.to_thread(decode_topics, files.file, warnings.append)
+        specs = [_spec(each) for each in listed]
     except (ValueError, msgspec.DecodeError) as error:
         raise Problem(400, "INVALID_REQUEST", str(error), "file") from None
     if len(specs) > _IMPORT_MAX:
@@ -128,7 +115,7 @@ async def import_(call: Call, files: TopicListUpload, *, dry_run: bool = False) 
     for start in range(0, len(specs), _TOPICS_PER_REQUEST):
         batch = TopicCreation(specs[start : start + _TOPICS_PER_REQUEST])
         results += (await create(call, batch, dry_run=dry_run)).results
-    return ImportResults(results, warnings)
+    return ImportResults(results, warnings, done=all(each.done for each in results))
 
 
 def _spec(topic: TopicDefinition) -> TopicSpec:

@@ -1,7 +1,7 @@
 """``/topics``: list, create, alter, purge and delete topics."""
 
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterable, Mapping
 from typing import TYPE_CHECKING, Annotated, Final
 
 import msgspec
@@ -24,14 +24,17 @@ from kavka.client.diagnostics.health_checks import IsrTargets
 from kavka.client.errors import unwrap
 from kavka.client.internal_topics import Action, internal_topic_errors
 from kavka.client.purge import offsets_to_free_space, purge_topic
+from kavka.client.retention import inherited_limits, magnitude, uneven_retention
 from kavka.config.dead_letters import PREFIX
+from kavka.config.flavours import FLAVOURS
 from kavka.config.option import ConfigError
-from kavka.config.profiles import check_topic, profile_of
+from kavka.config.profiles import Profile, check_topic, profile_of, with_flavour
 from kavka.management.api.brokers import (
     ConfigChanges,
     Settings,
     alter_settings,
     changes_of,
+    current_settings,
     settings_of,
 )
 from kavka.management.api.models import (
@@ -70,6 +73,8 @@ _SETTING_FIELDS: Final = {
 """The name of the topic config from which each of these :class:`TopicRow` fields is derived."""
 
 Names = Annotated[list[str], msgspec.Meta(min_length=1, max_length=_BATCH_MAX)]
+_Partitions = Annotated[int, msgspec.Meta(ge=1, lt=2**31)]
+_Hours = Annotated[int, msgspec.Meta(ge=1, lt=2**31)]
 
 
 class TopicQuery(ListQuery, kw_only=True):
@@ -83,9 +88,10 @@ class TopicRow(msgspec.Struct):
 
     Size, message count and rates are null for a few seconds after creation, and while a partition
     is unavailable. The fields that come from settings are null if the user may not read the
-    topic's settings. A retention of -1 is unlimited. ``on_full_brokers`` counts the partitions
-    whose leader rejects records at the capacity threshold, and ``damaged`` those in which a replica
-    has damaged records.
+    topic's settings. A retention of -1 is unlimited. If the topic inherits different retentions
+    from its brokers, the lowest is given, and ``retention_varies`` is true. ``on_full_brokers``
+    counts the partitions whose leader rejects records at the capacity threshold, and ``damaged``
+    those in which a replica has damaged records.
     """
 
     name: str
@@ -106,6 +112,7 @@ class TopicRow(msgspec.Struct):
     synchronous_flush: bool | None = None
     on_full_brokers: int = 0
     damaged: int = 0
+    retention_varies: bool = False
 
 
 @get("/topics")
@@ -120,13 +127,15 @@ async def list_(call: Call, query: TopicQuery) -> Page[TopicRow]:
         for each in topics
         if query.internal or not each.internal
     ]
+    by_name = {each.name: each for each in topics}
     field = query.sort.removeprefix("-")
     if field in _SETTING_FIELDS:
-        rows = await _sorted_by_setting(call, rows, field, descending=query.sort != field)
+        await _add_settings(call, rows, by_name, (field,))
+        rows = _sorted_by_setting(rows, field, descending=query.sort != field)
         query = msgspec.structs.replace(query, sort="")
     # Settings are costly to fetch for thousands of topics, so get them only for this page.
     found = page_of(rows, query, lambda row: row.name)
-    await _add_settings(call, found.items, _SETTING_FIELDS)
+    await _add_settings(call, found.items, by_name, _SETTING_FIELDS)
     return found
 
 
@@ -134,21 +143,30 @@ async def summarize(call: Call, topic: Topic) -> TopicRow:
     """Return the summary of one topic."""
     sample = await call.sample()
     row = _row(topic, sample, damage_of(sample.reading), isr_targets(sample.reading))
-    await _add_settings(call, [row], _SETTING_FIELDS)
+    await _add_settings(call, [row], {topic.name: topic}, _SETTING_FIELDS)
     return row
 
 
-async def _add_settings(call: Call, rows: list[TopicRow], fields: Iterable[str]) -> None:
+async def _add_settings(
+    call: Call, rows: list[TopicRow], topics: Mapping[str, Topic], fields: Iterable[str]
+) -> None:
     """Fetch the topics' configs, and use them to set the named ``fields`` of each row."""
     names = {_SETTING_FIELDS[field]: field for field in fields}
     described = await describe_configs(
         call.cluster, ConfigResource.TOPIC, (row.name for row in rows), only=list(names)
     )
+    uneven = uneven_retention((await call.sample()).reading)
     for row in rows:
         settings = described[row.name]
         for each in () if isinstance(settings, KafkaError) else settings:
-            if each.value is not None:
-                setattr(row, names[each.name], _field_value(row, each.name, each.value))
+            if each.value is None:
+                continue
+            value = _field_value(row, each.name, each.value)
+            # The described value of an inherited setting is that of the broker that responded.
+            if limits := inherited_limits(topics[row.name], each, uneven):
+                value = min(limits, key=magnitude)
+                row.retention_varies |= len(limits) > 1
+            setattr(row, names[each.name], value)
 
 
 def _field_value(row: TopicRow, setting: str, value: str) -> str | int | bool:
@@ -159,14 +177,11 @@ def _field_value(row: TopicRow, setting: str, value: str) -> str | int | bool:
     return int(value) if setting.startswith("retention.") else value
 
 
-async def _sorted_by_setting(
-    call: Call, rows: list[TopicRow], field: str, *, descending: bool
-) -> list[TopicRow]:
+def _sorted_by_setting(rows: list[TopicRow], field: str, *, descending: bool) -> list[TopicRow]:
     """Return the topic rows sorted by ``field``, whose value comes from a topic config.
 
     Unlimited retention sorts as the longest retention. Rows whose value is unknown come last.
     """
-    await _add_settings(call, rows, (field,))
     known = [row for row in rows if getattr(row, field) is not None]
     known.sort(
         key=lambda row: math.inf if getattr(row, field) == -1 else getattr(row, field),
@@ -208,9 +223,9 @@ class TopicSpec(msgspec.Struct, forbid_unknown_fields=True):
     """
 
     name: str
-    partitions: Annotated[int, msgspec.Meta(ge=1)] | None = None
-    replicas: Annotated[int, msgspec.Meta(ge=1)] | None = None
-    retention_hours: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    partitions: _Partitions | None = None
+    replicas: Annotated[int, msgspec.Meta(ge=1, lt=2**15)] | None = None
+    retention_hours: _Hours | None = None
     synchronous_replication: bool = False
     synchronous_flush: bool = False
     configs: dict[str, str] = {}
@@ -244,15 +259,16 @@ class TopicCreation(msgspec.Struct, forbid_unknown_fields=True):
 @post("/topics")
 async def create(call: Call, body: TopicCreation, *, dry_run: bool = False) -> Results:
     """Create topics."""
+    profile = await current_profile(call)
     prefix = ""
     has_dots = any("." in each.name for each in body.topics)
-    if has_dots and not profile_of(call.app.config).dots_in_topic_names:
+    if has_dots and not profile.dots_in_topic_names:
         # The setting is dynamic, but the user may be unable to describe it.
         prefix = await dead_letter_prefix(call.cluster) or call.app.config.get_str(PREFIX)
     rejected: dict[str, KafkaError | None] = {}
     for each in body.topics:
         rejected[each.name] = _policy_error(
-            call, each.name, each.partitions, each.replicas, each.retention_hours, prefix=prefix
+            profile, each.name, each.partitions, each.replicas, each.retention_hours, prefix=prefix
         )
     default = call.app.config.get_int("default.replication.factor")
     new_topics = [each.topic(default) for each in body.topics if rejected[each.name] is None]
@@ -260,8 +276,15 @@ async def create(call: Call, body: TopicCreation, *, dry_run: bool = False) -> R
     return results_of(rejected | errors)
 
 
+async def current_profile(call: Call) -> Profile:
+    """Return the limits that the broker's profile and its present flavour set."""
+    profile = profile_of(call.app.config)
+    flavour = (await current_settings(call, "instance.flavour")).get("instance.flavour")
+    return with_flavour(profile) if flavour in FLAVOURS else profile
+
+
 def _policy_error(
-    call: Call,
+    profile: Profile,
     name: str,
     partitions: int | None,
     replicas: int | None = None,
@@ -270,7 +293,7 @@ def _policy_error(
     grown: bool = False,
     prefix: str = "",
 ) -> KafkaError | None:
-    """Return an error if the ``profile`` broker setting forbids these topic parameters, or None.
+    """Return an error if ``profile`` forbids these topic parameters, or None.
 
     Set ``grown`` when adding partitions to an existing topic. The profile limits only the values
     passed to this function, which come from console requests. It does not limit Kafka clients, or
@@ -278,7 +301,7 @@ def _policy_error(
     """
     try:
         check_topic(
-            profile_of(call.app.config),
+            profile,
             name="" if grown else name,
             partitions=partitions or 1,
             replicas=replicas or 1,
@@ -296,8 +319,8 @@ class TopicUpdate(msgspec.Struct, forbid_unknown_fields=True):
 
     topics: Names
     configs: dict[str, str | None] = {}
-    retention_hours: Annotated[int, msgspec.Meta(ge=1)] | None = None
-    partitions: Annotated[int, msgspec.Meta(ge=1)] | None = None
+    retention_hours: _Hours | None = None
+    partitions: _Partitions | None = None
 
 
 @patch("/topics")
@@ -306,8 +329,9 @@ async def update(call: Call, body: TopicUpdate, *, dry_run: bool = False) -> Res
     configs = dict(body.configs)
     if body.retention_hours is not None:
         configs["retention.ms"] = str(body.retention_hours * _HOUR_MS)
+    profile = await current_profile(call)
     policy_error = _policy_error(
-        call, "", body.partitions, retention_hours=body.retention_hours, grown=True
+        profile, "", body.partitions, retention_hours=body.retention_hours, grown=True
     )
     errors: dict[str, KafkaError | None] = dict.fromkeys(body.topics, policy_error)
     # Check before altering the configs, so that a rejected topic stays unchanged.
@@ -429,13 +453,14 @@ async def purge(call: Call, topic: str, query: PurgeQuery, *, dry_run: bool = Fa
 class PartitionCount(msgspec.Struct, forbid_unknown_fields=True):
     """New partition count."""
 
-    partitions: Annotated[int, msgspec.Meta(ge=1)]
+    partitions: _Partitions
 
 
 @post("/topics/{topic}/partitions")
 async def add(call: Call, topic: str, body: PartitionCount, *, dry_run: bool = False) -> None:
     """Increase a topic's partition count. The count cannot be reduced."""
-    raise_first_error({topic: _policy_error(call, topic, body.partitions, grown=True)})
+    profile = await current_profile(call)
+    raise_first_error({topic: _policy_error(profile, topic, body.partitions, grown=True)})
     raise_first_error(await add_partitions(call.cluster, {topic: body.partitions}, dry_run=dry_run))
 
 

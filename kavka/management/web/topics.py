@@ -11,8 +11,9 @@ from kavka.client.admin.groups import list_groups
 from kavka.client.admin.offsets import Offset, list_offsets
 from kavka.client.admin.topics import Partition, Topic, describe_topics
 from kavka.client.errors import unwrap
+from kavka.management.api.brokers import current_settings
 from kavka.management.api.models import Results
-from kavka.management.api.topic_lists import current_settings, limits
+from kavka.management.api.topic_lists import limits
 from kavka.management.api.topics import (
     PurgeQuery,
     PurgeResult,
