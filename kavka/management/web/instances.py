@@ -22,6 +22,7 @@ from kavka.management.api.instances import (
     forget_all,
     list_,
     one,
+    own_instance,
 )
 from kavka.management.api.models import LIMIT_MAX, Results
 from kavka.management.http.routes import Call, get, post
@@ -119,7 +120,11 @@ async def submit_list(call: Call) -> Response:
                 return page(call, "instances_delete", status=400, names=names, error=error)
         request = {"action": action.replace("deleted", "delete"), "instances": names}
         body = msgspec.convert({**request, "confirm": names}, InstanceAction)
-        return await _render_list(call, results=await act(call, body))
+        results = await act(call, body)
+        is_started = all(each.done for each in results.results)
+        if is_started and action != "deleted" and (progress := await _own_progress(call, names)):
+            return progress
+        return await _render_list(call, results=results)
     except Exception as failure:
         return await _render_list(call, _form_error(failure))
 
@@ -222,7 +227,24 @@ async def change(call: Call, instance: str) -> Response:
                 raise Problem(400, "INVALID_REQUEST", tr("Unknown form action"))
     except Exception as failure:
         return await _render(call, instance, _form_error(failure))
-    return redirect(f"{_LIST}/{instance}", "task")
+    return await _own_progress(call, [instance]) or redirect(f"{_LIST}/{instance}", "task")
+
+
+@get("/instances/{instance}/progress")
+async def show_progress(call: Call, instance: str) -> Response:
+    """Show the progress of an instance's operation, or the result of its last one."""
+    return page(call, "instance_progress", instance=await one(call, instance))
+
+
+async def _own_progress(call: Call, names: list[str]) -> Response | None:
+    """Return the progress page if ``names`` includes this console's instance.
+
+    The operation can stop this console before the browser would have followed a redirect.
+    """
+    own = await own_instance()
+    if own is None or not {own.id, own.name}.intersection(names):
+        return None
+    return page(call, "instance_progress", instance=own)
 
 
 def _split(fields: dict[str, str], name: str) -> list[str]:

@@ -59,7 +59,7 @@
     });
     note.dataset.error = "";
     form.querySelector("[data-error]")?.remove();
-    form.querySelector(".body").prepend(note);
+    (form.querySelector(".body") ?? form).prepend(note);
     note.scrollIntoView({ block: "center" });
   };
 
@@ -89,14 +89,16 @@
   };
 
   // Submit in the background, so that the dialog and its input stay if the server rejects it.
-  kavka.on("submit", "dialog:not(.panel) form[method=post]", async (form, event) => {
+  // Other forms ask for that with data-unreachable if the console may stop after it responds:
+  // the browser could then not load the scripts and styles of a new page.
+  kavka.on("submit", "form[method=post][data-unreachable]", async (form, event) => {
     if (event.defaultPrevented) return;
     event.preventDefault();
     const button = event.submitter;
     const data = new FormData(form, button);
     const body = form.enctype === "multipart/form-data" ? data : new URLSearchParams(data);
     // A field named "action" would hide form.action.
-    const address = button?.getAttribute("formaction") ?? form.getAttribute("action");
+    const address = button?.getAttribute("formaction") ?? form.getAttribute("action") ?? "";
     if (button) button.disabled = true;
     try {
       const request = { method: "POST", body, headers: { accept: "text/html" } };

@@ -64,7 +64,8 @@ const kavka = (() => {
     const address = location.href;
     const fresh = await fetchPage(address);
     if (address !== location.href) return;
-    const stale = document.getElementById("stale");
+    // A page that expects the console to stop has its own note.
+    const stale = document.getElementById("waiting") ?? document.getElementById("stale");
     stale.hidden = fresh !== null || isLoggedOut;
     document.getElementById("logged-out").hidden = !isLoggedOut;
     if (!fresh) {
@@ -141,6 +142,12 @@ kavka.on("click", "[data-copy], [data-copy-from]", async (button) => {
   setTimeout(() => button.classList.remove("copied"), 1500);
 });
 
+// A form's response with data-address takes that address, from which it refreshes and reloads.
+kavka.onContent((root) => {
+  const part = root.querySelector("[data-address]");
+  if (part) history.replaceState(null, "", kavka.url(part.dataset.address));
+});
+
 // A field with data-submit applies its form as soon as it changes.
 kavka.on("change", "[data-submit]", (field) => field.form.requestSubmit());
 
@@ -154,10 +161,14 @@ kavka.on("change", "[data-submit]", (field) => field.form.requestSubmit());
   const refresh = async () => {
     if (!document.hidden && idleParts().length) await kavka.reload(idleParts);
   };
+  let timer;
   const schedule = () => {
     const seconds = Math.min(60, ...parts().map((part) => part.dataset.refresh));
-    setTimeout(() => refresh().finally(schedule), 1000 * seconds);
+    clearTimeout(timer);
+    timer = setTimeout(() => refresh().finally(schedule), 1000 * seconds);
   };
-  schedule();
+  kavka.onContent((root) => {
+    if (root.matches("body, main")) schedule();
+  });
   document.addEventListener("visibilitychange", refresh);
 }

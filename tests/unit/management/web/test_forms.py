@@ -12,7 +12,7 @@ TEMPLATES = {
 }
 FORM = re.compile(r'(?s)<form[^>]*method="post".*?</form>')
 DIALOG = re.compile(r'(?sm)^( *)\{% call ui\.dialog\(\s*"([^"]+)".*?^\1\{% endcall')
-NO_INPUT = re.compile(r"ui\.(note|icon|error)\(|cells\.hidden\(|\b_\(|hidden\(")
+NO_INPUT = re.compile(r"ui\.(note|icon|error)\(|cells\.(hidden|in_background)\(|\b_\(|hidden\(")
 INPUT = re.compile(r"<(select|textarea)|<input(?! type=.hidden)|\{\{-? [\w.]+\(")
 
 NOT_EDITS = {
