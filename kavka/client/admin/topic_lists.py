@@ -28,7 +28,7 @@ _MIN_ISR: Final = "min.insync.replicas"
 _FLUSH: Final = "flush.messages"
 _FIELD: Final = re.compile(r" - at `\$\.?(.*)`")
 _YAML_START: Final = re.compile(r"(?:#.*+\s*+)*+(?:-|---)\s")  # after any comments
-_YAML_NODES_MAX: Final = 300_000  # 10,000 topics with seven configs each; a node takes about 600 B
+_YAML_NODES_MAX: Final = 300_000  # enough for 10,000 topics with seven configs each
 _YAML_NULLS: Final = ("", "~", "null")
 _SUM_LABEL: Final = re.compile(r"(sub|grand)?[._-]?totals?|sum(me)?|gesamt|totale", re.IGNORECASE)
 
