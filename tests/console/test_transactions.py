@@ -102,12 +102,13 @@ def test_a_later_transaction_of_the_same_producer_is_not_aborted(broker, browser
     producer.commit_transaction(30)
 
 
-def test_a_producer_that_takes_over_after_the_check_is_not_fenced(broker) -> None:
-    opened(broker, "raced")
-    checked = run_admin(broker, lambda c: describe_transactions(c, ["raced"]))["raced"]
-    successor = open_transaction(broker.bootstrap, "raced", "raced")
-    assert not run_admin(broker, lambda c: terminate_transaction(c, checked))
-    successor.commit_transaction(30)
+def test_a_producer_that_takes_over_after_the_check_is_not_fenced(tmp_path: Path) -> None:
+    with running_broker(tmp_path / "data", {}) as broker:
+        opened(broker, "raced")
+        checked = run_admin(broker, lambda c: describe_transactions(c, ["raced"]))["raced"]
+        successor = open_transaction(broker.bootstrap, "raced", "raced")
+        assert not run_admin(broker, lambda c: terminate_transaction(c, checked))
+        successor.commit_transaction(30)
 
 
 def test_aborting_needs_write_on_the_transactional_id(closed_broker) -> None:
