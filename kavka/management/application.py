@@ -39,6 +39,7 @@ from kavka.management.http.streams import guard
 from kavka.management.http.submissions import fingerprint
 from kavka.management.problems import Problem, problem_of, problem_response
 from kavka.management.web.page import problem_page
+from kavka.management.web.page_access import read_permissions
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain, tr
 from kavka.runtime.time_slicing import priority
@@ -57,6 +58,7 @@ PAGES: Final = (
     "brokers",
     "topics",
     "topic_lists",
+    "retention",
     "messages",
     "schemas",
     "consumers",
@@ -160,6 +162,7 @@ def _not_found(app: AppState) -> "ASGIApp":
                 call = None
             if call is not None:
                 call.instance_name = await instance_name()
+                await read_permissions(call)
             response = _plain_error(problem) if call is None else problem_page(call, problem)
         await response(scope, receive, send)
 
@@ -189,6 +192,8 @@ def _bind_route(app: AppState, route: Route, path: str, *, api: bool) -> _PathRo
             # mistake a partial result for a complete one.
             if call.is_page and route.method == "GET" and route.needs_login:
                 await call.skip_unresponsive_brokers()
+            if call.is_page and route.needs_login:
+                await read_permissions(call)
             if call.session and route.needs_login and route.method != "GET":
                 await request.body()  # a slow body can outlast the login
                 await _require_login(app, request)

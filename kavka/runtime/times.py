@@ -26,7 +26,7 @@ _DURATION: Final = "".join(f"(?:(?P<{unit}>[0-9]{{1,10}}){unit})?" for unit in r
 _ISO_TIME: Final = r"""(?x)
     (?P<time> \d{4}-\d\d-\d\d
         (?: [T ] \d\d
-            (?: :\d\d (?: :\d\d (?: [.,]\d+ )? )?
+            (?: :\d\d (?: :\d\d (?P<fraction> [.,]\d+ )? )?
                 # A zone from -12 to +14. After a bare hour, it would resemble minutes.
                 (?: [ ]? (?: [-+]0\d | -1[0-2] | \+1[0-4] ) (?: :?[0-5]\d )? )?
             )?
@@ -75,6 +75,16 @@ def parse_time(text: str, now_ms: int) -> int:
         return _milliseconds(parsed if parsed.tzinfo else parsed.replace(tzinfo=UTC))
     # Negative timestamps have special meanings in requests.
     return max(now_ms - parse_duration(text), 0)
+
+
+def end_of(text: str, time_ms: int) -> int:
+    """Return the last millisecond of a range that ends at ``text``, which parses as ``time_ms``.
+
+    An ISO 8601 time without a fraction names a whole second, which the range includes.
+    """
+    match = re.fullmatch(_ISO_TIME, text)
+    names_second = match is not None and match["fraction"] is None
+    return time_ms + _UNIT_MS["s"] - 1 if names_second else time_ms
 
 
 def require_milliseconds(number: int) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import re
 from itertools import count
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -99,6 +100,7 @@ def test_alarms_are_html_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
         assert role == "viewer"
 
     monkeypatch.setattr("kavka.management.api.alarms.require_role", allowed)
+    monkeypatch.setattr("kavka.management.api.alarms.has_role", AsyncMock(return_value=True))
 
     async def render() -> str:
         alarms = AlarmMonitor(MemoryStore({}), "c", "")
@@ -108,7 +110,7 @@ def test_alarms_are_html_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
         call = SimpleNamespace(
             app=SimpleNamespace(alarms=alarms, open=True, broker_id=1), optional_user=None,
             query={}, request=SimpleNamespace(url=url, cookies={}, headers={}), form_token="",
-            instance_name="orders",
+            instance_name="orders", cluster_operations=None,
         )  # fmt: skip
         return (await show_alarms(call)).body.decode()
 

@@ -21,7 +21,7 @@ def test_api_writes_are_audited(browser: Browser, lines) -> None:
     ):
         browser.send(method, f"/api/v1/{path}", body)
     assert lines() == [
-        "EditInstance done Instance:orders",
+        "EditInstance done Instance:orders description",
         "Console failed PATCH /api/v1/instances/orders INVALID_REQUEST",
         "RetryInstance failed Instance:orders OPERATION_NOT_ATTEMPTED",
         "CancelInstance failed Instance:nobody RESOURCE_NOT_FOUND",

@@ -121,6 +121,11 @@ class TailReader:
         return set(self._states)
 
     @property
+    def has_partitions(self) -> bool:
+        """Whether any of the subscribed partitions existed at the last lookup."""
+        return bool(self._existing)
+
+    @property
     def outage(self) -> Exception | None:
         """The transient error that kept the last poll from fetching at all."""
         return self._error

@@ -18,8 +18,9 @@ from kavka.management.alarms.sending import DeliveryError
 from kavka.management.alarms.state import AlarmSnapshot, ChannelResult, HeartbeatResult
 from kavka.management.alarms.wording import series_of, summary_of
 from kavka.management.http import auditing
-from kavka.management.http.permissions import has_role, require_role, sees_everything
+from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, delete, get, post, put
+from kavka.management.http.visibility import EVERYTHING, Visibility, visibility
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
 from kavka.runtime.standing_problems import Kind
@@ -106,14 +107,19 @@ async def alarms(call: Call) -> AlarmList:
 
 
 async def visible_snapshot(call: Call) -> AlarmSnapshot:
-    """Return the alarms, without the causes that might name what the user may not describe."""
+    """Return the alarms, without those and the causes that concern what the user may not see."""
     snapshot = await call.app.alarms.snapshot()
-    hidden = await _hidden_causes(call, {each.figure for each in snapshot.alarms})
+    if not snapshot.open and not snapshot.past:
+        return snapshot
+    allowed = EVERYTHING if await has_role(call, "admin") else await visibility(call)
+    hidden = await _hidden_causes(call, allowed, {each.figure for each in snapshot.alarms})
 
     def visible(listed: Iterable[Alarm]) -> list[Alarm]:
         return [
             msgspec.structs.replace(each, cause="") if each.figure in hidden else each
             for each in listed
+            # An alarm can outlast its topic or group, which nobody can describe then.
+            if allowed.is_complete or allowed.allows_labels(each.figure, series_of(each))
         ]
 
     return msgspec.structs.replace(
@@ -121,12 +127,11 @@ async def visible_snapshot(call: Call) -> AlarmSnapshot:
     )
 
 
-async def _hidden_causes(call: Call, metrics: set[str]) -> set[str]:
+async def _hidden_causes(call: Call, allowed: Visibility, metrics: set[str]) -> set[str]:
     """Return those of the alarms' metrics whose causes the user may not read."""
     hidden: set[str] = set()
-    with_names = metrics.intersection(METRICS_WITH_NAMES)
-    if with_names and not await sees_everything(call):
-        hidden |= with_names
+    if not allowed.is_complete:
+        hidden |= metrics.intersection(METRICS_WITH_NAMES)
     standing = metrics.intersection(Kind)
     if standing and not await has_role(call, "admin"):
         hidden |= standing
@@ -152,11 +157,12 @@ async def acknowledge(call: Call, alarm: str) -> None:
 async def acknowledge_all(call: Call, ids: Collection[str]) -> None:
     """Acknowledge several alarms. Raises Problem if none of them is raised."""
     await require_role(call, "operator")
-    found = await call.app.alarms.acknowledge(ids, call.user.name)
+    names = {id_of(each): each.name for each in (await visible_snapshot(call)).open}
+    found = await call.app.alarms.acknowledge(names.keys() & ids, call.user.name)
     if not found:
         raise Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, tr("No active alarm has this ID"))
     for alarm in sorted(found):
-        auditing.log("AcknowledgeAlarm", f"Alarm:{alarm}")
+        auditing.log("AcknowledgeAlarm", f"Alarm:{alarm}", name=names[alarm])
 
 
 # -- rules ----------------------------------------------------------------------------------
@@ -190,8 +196,10 @@ async def save_rule(call: Call, rule: str, body: NewRule, *, dry_run: bool = Fal
     _check(rule, body.validation_error())
     if dry_run:
         return
+    stored = await call.app.alarms.rule_store.get(rule)
+    change = auditing.change_of(stored or BUILT_IN_RULES.get(rule), body)
     await call.app.alarms.rule_store.put(rule, body)
-    auditing.log("SaveAlarmRule", f"AlarmRule:{rule}")
+    auditing.log("SaveAlarmRule", f"AlarmRule:{rule}", name=body.name, **change)
 
 
 @delete("/alarm-rules/{rule}")
@@ -201,7 +209,8 @@ async def delete_rule(call: Call, rule: str, *, dry_run: bool = False) -> None:
     To silence a built-in rule, disable it.
     """
     await require_role(call, "admin")
-    if await call.app.alarms.rule_store.get(rule) is None:
+    stored = await call.app.alarms.rule_store.get(rule)
+    if stored is None:
         built_in = rule in BUILT_IN_RULES
         message = (
             tr("Built-in rules cannot be deleted. Disable the rule instead")
@@ -212,7 +221,7 @@ async def delete_rule(call: Call, rule: str, *, dry_run: bool = False) -> None:
     if dry_run:
         return
     await call.app.alarms.rule_store.remove(rule)
-    auditing.log("DeleteAlarmRule", f"AlarmRule:{rule}")
+    auditing.log("DeleteAlarmRule", f"AlarmRule:{rule}", name=stored.name)
 
 
 # -- channels -------------------------------------------------------------------------------
@@ -257,7 +266,8 @@ async def save_channel(
     if dry_run:
         return
     await call.app.alarms.channels.put(channel, updated)
-    auditing.log("SaveChannel", f"Channel:{channel}")
+    change = auditing.change_of(stored, updated)
+    auditing.log("SaveChannel", f"Channel:{channel}", name=updated.name, **change)
     if stored is not None and stored.target != updated.target:
         await call.app.alarms.on_redirected(channel)
 
@@ -268,8 +278,9 @@ async def delete_channel(call: Call, channel: str, *, dry_run: bool = False) -> 
     await require_role(call, "admin")
     if dry_run:
         return
+    stored = await call.app.alarms.channels.get(channel)
     await call.app.alarms.channels.remove(channel)
-    auditing.log("DeleteChannel", f"Channel:{channel}")
+    auditing.log("DeleteChannel", f"Channel:{channel}", name=stored.name if stored else "")
 
 
 @post("/channels/{channel}:test")
@@ -279,7 +290,7 @@ async def try_channel(call: Call, channel: str) -> None:
     stored = await call.app.alarms.channels.get(channel)
     if stored is None:
         raise Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, tr("Channel not found"))
-    auditing.log("TestChannel", f"Channel:{channel}")
+    auditing.log("TestChannel", f"Channel:{channel}", name=stored.name)
     try:
         await call.app.alarms.test(stored)
     except DeliveryError as error:

@@ -18,7 +18,7 @@ from kavka.client.admin.brokers import describe_cluster
 from kavka.client.csv_cells import as_cell
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get
-from kavka.management.http.time_parameters import TIME_IN_MS
+from kavka.management.http.time_parameters import END_IN_MS, TIME_IN_MS
 
 _DOWNLOAD_MAX = 100_000
 
@@ -37,7 +37,7 @@ class AuditSearch(
     """
 
     since: Annotated[int, TIME_IN_MS] = 0
-    until: Annotated[int, TIME_IN_MS] | None = None
+    until: Annotated[int, END_IN_MS] | None = None
     user: str = ""
     result: Literal["", "done", "failed", "denied"] = ""
     contains: str = ""

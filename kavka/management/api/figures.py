@@ -12,9 +12,9 @@ from typing import Annotated, Final, Literal
 
 import msgspec
 
-from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
 from kavka.management.http.time_parameters import TIME_IN_SECONDS
+from kavka.management.http.visibility import visibility, visible_sample
 from kavka.management.metrics.names import DIMENSIONS, METRICS, SAMPLED_METRICS, Metric
 from kavka.management.metrics.values import Key
 from kavka.management.problems import Problem
@@ -34,10 +34,9 @@ class MetricCatalog(msgspec.Struct):
 @get("/figures")
 async def tree(call: Call) -> MetricCatalog:
     """List the metrics and their dimensions."""
-    sample = await call.sample()
-    allowed = await visibility(call)
+    sample = await visible_sample(call)
     by_dimension: dict[str, set[Key]] = {dimension: set() for dimension in DIMENSIONS}
-    for name, series in allowed.filter_values(sample.values).items():
+    for name, series in sample.values.items():
         by_dimension[SAMPLED_METRICS[name].dimension].update(series)
     return MetricCatalog(
         [each._asdict() for each in METRICS.values()],
@@ -73,15 +72,14 @@ class CurrentMetrics(msgspec.Struct):
 async def now(call: Call, query: MetricQuery) -> CurrentMetrics:
     """Get the latest metric values and their age."""
     metrics = [_metric(name) for name in (METRICS if query.names is None else query.names)]
-    sample = await call.sample()
-    values = (await visibility(call)).filter_values(sample.values)
+    sample = await visible_sample(call)
     return CurrentMetrics(
         int(sample.reading.at),
         round(time.time() - sample.reading.at, 1),
         {
             metric.name: [
                 SeriesValue(dict(zip(DIMENSIONS[metric.dimension], key, strict=True)), value)
-                for key, value in values.get(metric.name, {}).items()
+                for key, value in sample.values.get(metric.name, {}).items()
             ]
             for metric in metrics
         },
@@ -123,7 +121,7 @@ async def history(call: Call, name: str, query: SeriesQuery) -> SeriesHistory:
     """Get the history of one series. Without ``from``, the range is the last hour."""
     metric = _metric(name)
     key = _key(metric, query)
-    if not (await visibility(call)).allows(metric.dimension, key):
+    if not (await visibility(call)).allows(metric.name, key):
         raise Problem(404, "RESOURCE_NOT_FOUND", "Series not found")
     until = int(time.time()) if query.until is None else query.until
     since = until - _HOUR if query.since is None else query.since

@@ -6,6 +6,7 @@ import msgspec
 
 from kavka.client.admin import dry_runs
 from kavka.client.admin.configs import ConfigResource
+from kavka.client.admin.deleted_lag import deleted_lag
 from kavka.client.admin.groups import (
     DEAD,
     Group,
@@ -40,6 +41,8 @@ from kavka.management.api.models import (
 )
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.http.time_parameters import TIME_IN_MS, check_timestamp
+from kavka.management.http.visibility import visible_sample
+from kavka.management.metrics.sampler import Sample
 from kavka.protocol.messages.k30004_describe_rebalances import (
     DescribeRebalancesRequest,
     DescribeRebalancesResponse,
@@ -63,7 +66,8 @@ class GroupRow(msgspec.Struct):
 
     ``lag`` is null until a few seconds after the group's first commit, and while some of its
     partitions are unavailable. ``lag_at_least`` is set if the sum omits partitions: those that are
-    unavailable, or that hold records but have no committed offset.
+    unavailable, or that hold records but have no committed offset. ``lag_deleted`` is the part of
+    the lag whose records are already deleted.
     """
 
     name: str
@@ -73,13 +77,18 @@ class GroupRow(msgspec.Struct):
     coordinator: int
     lag: float | None
     lag_at_least: float | None = None
+    lag_deleted: int = 0
 
 
 @get("/groups")
 async def list_(call: Call, query: GroupQuery) -> Page[GroupRow]:
     """List the consumer groups and share groups that the user is authorized to describe."""
+    return await group_rows(call, query, await visible_sample(call))
+
+
+async def group_rows(call: Call, query: GroupQuery, sample: Sample) -> Page[GroupRow]:
+    """List the groups, with their lags in the part of a sample that the user may see."""
     groups = await list_groups(call.cluster, states=query.states or (), types=query.types or ())
-    sample = await call.sample()
     lags = sample.values.get("consumer_messages_remained", {})
     _, bounds = sample.lags("consumer_messages_remained")
     rows = [
@@ -91,6 +100,7 @@ async def list_(call: Call, query: GroupQuery) -> Page[GroupRow]:
             coordinator=g.coordinator,
             lag=lags.get((g.name,)) if sample.reading.groups.get(g.name) else None,
             lag_at_least=bounds.get((g.name,)),
+            lag_deleted=sample.deleted_lags.get((g.name,), 0),
         )
         for g in groups
     ]
@@ -121,13 +131,15 @@ class GroupLagInfo(msgspec.Struct):
 
     If ``partial`` is true, ``total`` is a lower bound: some partitions are unavailable, or hold
     records but have no committed offset. A group that does not exist has no known lag, so its
-    result is partial too, and ``exists`` is false.
+    result is partial too, and ``exists`` is false. ``deleted`` is the part of ``total`` whose
+    records are already deleted.
     """
 
     total: int
     partitions: list[PartitionLag]
     partial: bool = False
     exists: bool = True
+    deleted: int = 0
 
 
 @get("/groups/{group}/lag")
@@ -136,7 +148,8 @@ async def lag_of(call: Call, group: str) -> GroupLagInfo:
     result: GroupLag = unwrap(await lag(call.cluster, [group]), group)
     is_partial = result.is_partial or bool(await uncommitted_partitions(call.cluster, result))
     exists = result.group.state != DEAD
-    return GroupLagInfo(result.total, result.partitions, is_partial or not exists, exists)
+    deleted = sum((await deleted_lag(call.cluster, result)).values())
+    return GroupLagInfo(result.total, result.partitions, is_partial or not exists, exists, deleted)
 
 
 class Rebalance(msgspec.Struct):

@@ -306,7 +306,9 @@ async def edit(
     The brokers may apply the change after the response. Until they have done so, the instance's
     ``busy_with`` field is ``configure``.
     """
-    auditing.set_action(*_audit_labels(Operation.EDIT, instance))
+    fields = msgspec.structs.asdict(body)
+    given = [name for name, value in fields.items() if value is not None and name != "allow_loss"]
+    auditing.set_action(*_audit_labels(Operation.EDIT, instance), settings=",".join(given))
     folder = await writable_folder(call, instance)
     changed = await in_thread(operations.edit, folder, body, call.user.name, dry_run=dry_run)
     return instance_info(changed)

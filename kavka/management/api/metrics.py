@@ -9,8 +9,8 @@ import msgspec
 from starlette.responses import Response
 
 from kavka.config.siblings import broker_ids
-from kavka.management.http.permissions import visibility
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visibility import visibility
 from kavka.management.metrics.exposition import CONTENT_TYPE, exposition
 from kavka.management.metrics.names import DIMENSIONS, SAMPLED_METRICS
 from kavka.management.metrics.values import Values
@@ -41,11 +41,7 @@ async def metrics(call: Call, query: SchemeQuery) -> Response:
     sample = await app.metrics.sampler.sample()
     lags = len(sample.values.get(_LAG, ()))
     if not is_open:
-        allowed = await visibility(call)
-        sample = sample._replace(
-            reading=allowed.filter_reading(sample.reading),
-            values=allowed.filter_values(sample.values),
-        )
+        sample = (await visibility(call)).filter(sample)
     # Before the user's patterns apply, or they could spell out the name of a hidden group.
     hides_lag = len(sample.values.get(_LAG, ())) < lags
     if query.groups is not None or query.exclude_groups:

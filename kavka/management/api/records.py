@@ -39,7 +39,7 @@ from kavka.client.producer import ProducerRecord, produce_one
 from kavka.management.forwarding import TAILS_MAX
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.streams import GuardedStream
-from kavka.management.http.time_parameters import TIME_IN_MS
+from kavka.management.http.time_parameters import END_IN_MS, TIME_IN_MS
 from kavka.management.problems import Problem
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k02_list_offsets import LATEST
@@ -205,7 +205,7 @@ class SearchQuery(TailQuery, kw_only=True, rename={"since": "from", "until": "to
 
     offset: Annotated[int, msgspec.Meta(ge=0, le=INT64_MAX)] | None = None
     since: Annotated[int, TIME_IN_MS] | None = None
-    until: Annotated[int, TIME_IN_MS] | None = None
+    until: Annotated[int, END_IN_MS] | None = None
     newest_first: bool = False
     limit: Annotated[int, msgspec.Meta(ge=1, le=1_000)] = 100
     cursor: str | None = None
@@ -420,13 +420,15 @@ async def follow(call: Call, topic: str, query: TailQuery) -> Response:
     """Stream new records as server-sent events.
 
     The comment ``: unreadable=N`` counts further records that the criteria could not be checked on.
+    The comment ``: exists=false`` says that the topic was deleted, and ``: exists=true`` that it
+    was created again.
     """
     decoder = query.decoder(call)
 
     async def as_events(records: list[FoundRecord]) -> list[object]:
         return [await _record_info(each, decoder, values=True) for each in records]
 
-    return await live_tail(call, topic, query, as_events, b": unreadable=%d\n\n")
+    return await live_tail(call, topic, query, as_events, b": %s=%s\n\n")
 
 
 EventEncoder = Callable[[list[FoundRecord]], Awaitable[list[object]]]
@@ -434,11 +436,11 @@ EventEncoder = Callable[[list[FoundRecord]], Awaitable[list[object]]]
 
 
 async def live_tail(
-    call: Call, topic: str, query: TailQuery, encode: EventEncoder, unreadable: bytes
+    call: Call, topic: str, query: TailQuery, encode: EventEncoder, notice: bytes
 ) -> Response:
     """Return a stream of server-sent events about the new records that match ``query``.
 
-    ``unreadable`` is the format of the event that reports a number of unreadable records.
+    ``notice`` is the format of an event that has a name and a value instead of records.
     """
     global _tails
     if _tails >= TAILS_MAX:
@@ -461,17 +463,18 @@ async def live_tail(
     await reader.assign(dict.fromkeys(tps, LATEST))
     _tails += 1
     return GuardedStream(
-        _events(topic, reader, matcher, encode, unreadable), media_type="text/event-stream"
+        _events(topic, reader, matcher, encode, notice), media_type="text/event-stream"
     )
 
 
 async def _events(
-    topic: str, reader: TailReader, matcher: Matcher, encode: EventEncoder, unreadable: bytes
+    topic: str, reader: TailReader, matcher: Matcher, encode: EventEncoder, notice: bytes
 ) -> AsyncIterator[bytes]:
     global _tails
     try:
         prefilter = matcher.prefilter(topic)
         reported = 0
+        exists = True
         while True:
             records: list[FoundRecord] = []
             size = 0
@@ -485,8 +488,11 @@ async def _events(
                         records, size = [], 0
             events = b"".join(map(_event, await encode(records))) if records else b""
             if matcher.unreadable > reported:
-                events += unreadable % (matcher.unreadable - reported)
+                events += notice % (b"unreadable", b"%d" % (matcher.unreadable - reported))
                 reported = matcher.unreadable
+            if reader.has_partitions != exists:
+                exists = reader.has_partitions
+                events += notice % (b"exists", msgspec.json.encode(exists))
             yield events or b": \n\n"  # a keep-alive comment detects disconnected clients
     except (KafkaError, BrokerUnavailable) as error:
         yield b"event: error\n" + _event(str(error))

@@ -53,6 +53,7 @@ class Call:
         "_request",
         "_sample",
         "app",
+        "cluster_operations",
         "instance_name",
         "is_page",
         "lacks_zookeeper",
@@ -70,6 +71,7 @@ class Call:
         self.session = session  # ID of the session or token; empty without one
         self.instance_name = ""  # for the pages of a cluster that is an instance
         self.is_page = False  # true for a console page, false for the API
+        self.cluster_operations: list[str] | None = None  # of a page's user, if known
         self.unresponsive: set[int] = set()  # brokers that the response omits
         self.lacks_zookeeper = False  # true if the response shows cached data
         self._cluster: ClusterClient | None = None

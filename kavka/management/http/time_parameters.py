@@ -11,6 +11,7 @@ from kavka.runtime import times
 from kavka.runtime.texts import tr
 
 TIME_IN_MS: Final = msgspec.Meta(extra={"unit_ms": 1})
+END_IN_MS: Final = msgspec.Meta(extra={"unit_ms": 1, "is_end": True})
 TIME_IN_SECONDS: Final = msgspec.Meta(extra={"unit_ms": 1000})
 TIME_OF_DELETION: Final = msgspec.Meta(extra={"unit_ms": 1, "needs_zone": True})
 _EXAMPLE: Final = "2026-03-01T12:00Z"
@@ -33,6 +34,8 @@ def as_timestamp(text: str, kind: object, name: str) -> int | None:
             value=repr(text),
         )
         raise Problem(400, "INVALID_REQUEST", message, name)
+    if _extra(kind, "is_end"):
+        time_ms = times.end_of(text, time_ms)
     return time_ms // unit_ms
 
 

@@ -297,6 +297,16 @@ class History:
             )
             return step, self._points(series_id, step, since - since % step, until)
 
+    def minutes(self, since: int, until: int) -> dict[int, Values]:
+        """Return the values of all series by the start of their minute, oldest first."""
+        found: dict[int, Values] = {}
+        with self._lock:
+            for (metric, key), series in self._ids.items():
+                for at, value in self._points(series, 60, since - since % 60, until):
+                    if value is not None:
+                        found.setdefault(at, {}).setdefault(metric, {})[key] = value
+        return dict(sorted(found.items()))
+
     def _points(self, series: int, step: int, since: int, until: int) -> list[Point]:
         width = step * _PER_ROW
         first = since - since % width

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.management.metrics.history import Point
@@ -32,6 +33,11 @@ class LiveMetrics:
         self._watched_until = 0.0
         self._task: asyncio.Task[None] | None = None
         sampler.on_minute(self._on_minute)
+
+    def restore(self, minutes: Mapping[int, Values]) -> None:
+        """Fill the charts with stored values, given by the start of their minute."""
+        for minute, stored in minutes.items():
+            self._history.add(minute + 60, stored)  # they were read at the minute's end
 
     def points(self, metric: str, key: Key, now: int) -> list[Point]:
         """Return the last 15 minutes of a series."""

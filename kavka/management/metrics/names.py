@@ -167,6 +167,20 @@ OWN_METRICS: Final[Mapping[str, Metric]] = {
 
 SAMPLED_METRICS: Final[Mapping[str, Metric]] = {**METRICS, **OWN_METRICS}
 
+BROKER_TRAFFIC: Final = frozenset(
+    (
+        "broker_data_size",
+        "broker_messages_in_rate",
+        "broker_bytes_in_rate",
+        "broker_bytes_out_rate",
+        "broker_public_bytes_in_rate",
+        "broker_public_bytes_out_rate",
+        "broker_total_bytes_in_rate",
+        "broker_total_bytes_out_rate",
+    )
+)
+"""The metrics of a broker that add up the records of all its topics."""
+
 TITLES: Final = {
     "group_msgs": tr("Consumer lag"),
     "current_topics": tr("Topics"),

@@ -11,7 +11,14 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.statistics import Reading, read
-from kavka.management.metrics.values import Key, Values, lower_bounds, uncommitted_sums, values
+from kavka.management.metrics.values import (
+    Key,
+    Values,
+    deleted_lags,
+    lower_bounds,
+    uncommitted_sums,
+    values,
+)
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.name_cache import is_long
@@ -53,6 +60,7 @@ class Sample(NamedTuple):
     earlier: Reading | None = None
     lower_bounds: Mapping[str, Mapping[Key, float]] = MappingProxyType({})
     uncommitted: Collection[tuple[str, Key]] = frozenset()  # see uncommitted_sums
+    deleted_lags: Mapping[Key, int] = MappingProxyType({})
 
     def lags(self, metric: str) -> tuple[dict[Key, float], dict[Key, float]]:
         """Return the sums of a lag metric that are exact, and those that are only lower bounds."""
@@ -63,6 +71,18 @@ class Sample(NamedTuple):
             else:
                 exact[key] = value
         return exact, bounds
+
+
+def sample_of(earlier: Reading | None, reading: Reading) -> Sample:
+    """Compute a sample. It has no rates if ``earlier`` is None."""
+    return Sample(
+        reading,
+        values(earlier, reading),
+        earlier,
+        lower_bounds(reading),
+        uncommitted_sums(reading),
+        deleted_lags(reading),
+    )
 
 
 class Sampler:
@@ -173,14 +193,7 @@ class Sampler:
             known = [broker for broker, at in self._seen.items() if at > oldest]
             reading = await read(self._brokers, self._cluster, known)
             self._seen |= {each: reading.at for each, result in reading.brokers.items() if result}
-            earlier = self._baseline(reading)
-            self._latest = Sample(
-                reading,
-                values(earlier, reading),
-                earlier,
-                lower_bounds(reading),
-                uncommitted_sums(reading),
-            )
+            self._latest = sample_of(self._baseline(reading), reading)
             if not self._minutes:
                 self._minutes.append(reading)
             return self._latest

@@ -2,11 +2,13 @@
 
 import asyncio
 import os
+import time
 from functools import partial
 from typing import TYPE_CHECKING
 
 from kavka.config.volumes import HISTORY_FILE
 from kavka.management.any_broker import AnyBroker
+from kavka.management.metrics import recent
 from kavka.management.metrics.group_progress import TimeLags
 from kavka.management.metrics.history import History, Point
 from kavka.management.metrics.live import LiveMetrics
@@ -33,6 +35,8 @@ class MetricsService:
         history = await asyncio.to_thread(History, os.path.join(directory, HISTORY_FILE))
         sampler = Sampler(brokers, AnyBroker(brokers).cluster())
         service = cls(sampler, history, TimeLags(AnyBroker(brokers).cluster()))
+        now = int(time.time())
+        service.live.restore(await asyncio.to_thread(history.minutes, now - recent.SECONDS, now))
         sampler.on_minute(service._record)
         sampler.start()
         await brokers.try_refresh()  # its broker may hang before the first sample

@@ -98,6 +98,23 @@ def uncommitted_sums(now: Reading) -> set[tuple[str, Key]]:
     return sums
 
 
+def deleted_lags(now: Reading) -> dict[Key, int]:
+    """Return the part of each sum of lags that lies before the log start, where there is one.
+
+    The keys are those of the sums: empty, a group, or a group and a topic.
+    """
+    leaders = leader_statistics(now)
+    sums: defaultdict[Key, int] = defaultdict(int)
+    for group, committed in now.groups.items():
+        if group in now.share_lags:  # its lag counts only records that can be delivered
+            continue
+        for tp, offset in committed.items():
+            if tp in leaders and offset < leaders[tp].log_start_offset:
+                for key in ((), (group,), (group, tp.topic)):
+                    sums[key] += leaders[tp].log_start_offset - offset
+    return dict(sums)
+
+
 def unreported_partitions(reading: Reading) -> set[tuple[str, int]]:
     """Return the partitions for which no leader provided statistics."""
     existing = {(t.name, each.index) for t in reading.topics.values() for each in t.partitions}

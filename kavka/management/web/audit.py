@@ -6,7 +6,7 @@ from kavka.management.api.audit import AuditEntries, AuditSearch, audit, verify
 from kavka.management.http.permissions import require_role
 from kavka.management.http.routes import Call, get
 from kavka.management.problems import Problem
-from kavka.management.web.messages import parse_time
+from kavka.management.web.messages import parse_end, parse_time
 from kavka.management.web.page import form_error, page
 from kavka.runtime.texts import tr
 
@@ -33,7 +33,7 @@ async def show(call: Call) -> Response:
             )
         search = AuditSearch(
             since=parse_time(query["from"], "from") or 0,
-            until=parse_time(query["to"], "to"),
+            until=parse_end(query["to"], "to"),
             user=query["user"],
             result=query["result"],  # type: ignore[arg-type]
             contains=query["contains"],

@@ -11,7 +11,9 @@ from kavka.management.api.brokers import Connection, find_broker
 from kavka.management.api.brokers import connections as connections_of
 from kavka.management.api.brokers import directories as directories_of
 from kavka.management.api.models import ListQuery, Page, page_of
+from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visibility import visibility
 from kavka.management.web.overview import cluster_state, rows_of
 from kavka.management.web.page import page
 from kavka.management.web.remarks import uneven_leaders
@@ -25,11 +27,14 @@ from kavka.wire_client import BrokerUnavailable
 async def brokers(call: Call) -> Response:
     """List all brokers, including those that are down."""
     cluster, topics = await cluster_state(call)
-    rows = await rows_of(call, cluster.brokers, topics)
+    allowed = await visibility(call)
+    sample = allowed.filter(await call.sample())
+    rows = await rows_of(call, sample, cluster.brokers, topics)
     ids = [each.id for each in cluster.brokers]
     leaders = {each.id: each.leaders for each in cluster.brokers if each.alive}
-    uneven = uneven_leaders(leaders, (await call.sample()).reading)
-    return page(call, "brokers", rows=rows, uneven=uneven, traffic=await traffic(call, ids, ids))
+    uneven = uneven_leaders(leaders, sample.reading)
+    rates = [] if allowed.hides_traffic else await traffic(call, ids, ids)
+    return page(call, "brokers", allowed=allowed, rows=rows, uneven=uneven, traffic=rates)
 
 
 class TopicReplicas(msgspec.Struct):
@@ -53,18 +58,23 @@ async def show(call: Call, broker: int, query: ListQuery) -> Response:
     described = find_broker(cluster, broker)
     hosted = _replicas_by_topic(topics, broker)
     internal_topics = sum(each.is_internal for each in hosted)
+    allowed = await visibility(call)
+    sample = allowed.filter(await call.sample())
+    ids = [each.id for each in cluster.brokers]
+    has_directories = described.alive and await has_role(call, "viewer")
     return page(
         call,
         "broker",
+        allowed=allowed,
         name=broker,
         topics=len(hosted) - internal_topics,
         internal_topics=internal_topics,
-        traffic=await traffic(call, [broker], [each.id for each in cluster.brokers]),
-        row=(await rows_of(call, [described], topics))[0],
+        traffic=[] if allowed.hides_traffic else await traffic(call, [broker], ids),
+        row=(await rows_of(call, sample, [described], topics))[0],
         found=page_of(hosted, query, lambda row: row.topic),
         query=query,
-        reading=(await call.sample()).reading.brokers.get(broker),
-        directories=await directories_of(call, broker) if described.alive else None,
+        reading=sample.reading.brokers.get(broker),
+        directories=await directories_of(call, broker) if has_directories else None,
     )
 
 

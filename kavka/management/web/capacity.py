@@ -11,6 +11,7 @@ from kavka.config.option import ConfigError
 from kavka.management.api.capacity import Capacity, capacity, sizing
 from kavka.management.api.tasks import SettingRequest, change_setting
 from kavka.management.http.routes import Call, get, post
+from kavka.management.http.visibility import visibility
 from kavka.management.problems import Problem
 from kavka.management.web.edits import editable, input_text, merge
 from kavka.management.web.forms import converted
@@ -50,6 +51,7 @@ async def _render(
     return page(
         call,
         "capacity",
+        allowed=await visibility(call),
         found=result,
         now_ms=time.time() * 1000,
         policy=values["policy"],

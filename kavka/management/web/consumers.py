@@ -7,6 +7,7 @@ from starlette.responses import Response
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.dead_letters import dead_letter_warning
+from kavka.client.admin.deleted_lag import deleted_lag
 from kavka.client.admin.groups import (
     DEAD,
     STATES,
@@ -30,12 +31,13 @@ from kavka.management.api.groups import (
     OffsetReset,
     delete_one,
     forget,
-    list_,
+    group_rows,
     rebalances,
     reset,
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
+from kavka.management.http.visibility import visibility
 from kavka.management.metrics.group_progress import consume_rate
 from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
@@ -96,13 +98,16 @@ async def _chosen_group(call: Call, text: str) -> str:
 
 
 async def _render_list(call: Call, query: GroupQuery, error: str = "") -> Response:
-    found = await list_(call, query)
+    allowed = await visibility(call)
+    sample = allowed.filter(await call.sample())
+    found = await group_rows(call, query, sample)
     names = [each.name for each in found.items]
     described = await describe_groups(call.cluster, names)
-    offsets = (await call.sample()).reading.groups
+    offsets = sample.reading.groups
     return page(
         call,
         "consumers",
+        allowed=allowed,
         found=found,
         query=query,
         members={n: len(each.members) for n, each in described.items() if isinstance(each, Group)},
@@ -139,10 +144,12 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     return page(
         call,
         "consumer",
+        allowed=await visibility(call),
         name=group,
         group=found.group,
         damage=list(check_unread(found.partitions, facts.topics, facts.reports)),
         lag=_sum(found.group, found.partitions, bool(omitted)),
+        deleted_lags=await deleted_lag(call.cluster, found),
         rate=consume_rate(sample, group, by_topic),
         time_lag=await call.app.metrics.time_lags.measure(found.group.name, found.partitions),
         topics={

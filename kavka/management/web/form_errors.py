@@ -131,7 +131,7 @@ _PATTERNS: Final = {
 
 _MISSING: Final = re.compile(r"Object missing.*`(\w+)`")
 _EXPECTED: Final = re.compile(r"Expected `([^`]+)`(?: (of length )?([<>]=?) (\S+))?")
-_MSGSPEC: Final = re.compile(r"Expected `|Invalid (enum )?value ['\d-]|.* out.of.range$")
+_MSGSPEC: Final = re.compile(r"Expected `|Invalid (enum )?value ['\d-]|[\w ]* out.of.range$")
 
 
 def error_text(problem: Problem) -> str:

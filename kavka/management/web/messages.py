@@ -33,6 +33,7 @@ from kavka.management.web.page import form_error, page, redirect
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
 from kavka.runtime.texts import tr
+from kavka.runtime.times import end_of
 
 _PAGE_SIZE: Final = 50
 _ROWS_MAX: Final = 500  # rows that the live tail keeps, and that a running search collects
@@ -100,7 +101,7 @@ class SearchForm(DeserializerQuery, kw_only=True, rename={"since": "from", "unti
             partitions=None if partition is None else [partition],
             offset=offset,
             since=parse_time(self.since, "from"),
-            until=parse_time(self.until, "to"),
+            until=parse_end(self.until, "to"),
             key=self.key or None,
             contains=self.contains or None,
             where=self.where,
@@ -170,6 +171,12 @@ def parse_time(text: str, name: str) -> int | None:
     """
     text = text.strip()
     return parse_field(text, name, "2026-03-01 12:00") if text else None
+
+
+def parse_end(text: str, name: str) -> int | None:
+    """Like :func:`parse_time`, for the end of a search, which includes the second that it names."""
+    time_ms = parse_time(text, name)
+    return None if time_ms is None else end_of(text.strip(), time_ms)
 
 
 async def _partitions(call: Call, topic: str) -> list[int]:
@@ -340,7 +347,7 @@ async def stream(call: Call, topic: str, query: SearchForm) -> Response:
         html = page(call, "message_rows", topic=topic, query=query, rows=rows, columns=columns).body
         return [{"count": len(records), "rows": bytes(html).decode()}]
 
-    return await live_tail(call, topic, search, as_events, b"event: unreadable\ndata: %d\n\n")
+    return await live_tail(call, topic, search, as_events, b"event: %s\ndata: %s\n\n")
 
 
 @get("/topics/{topic}/messages:new")

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlencode
 
+from kavka.management.http.visibility import EVERYTHING, Visibility
 from kavka.management.metrics.history import Point
 from kavka.management.metrics.names import DIMENSIONS, SAMPLED_METRICS, TITLES, Metric
 from kavka.management.web import charts
@@ -48,8 +49,9 @@ class RecentCharts:
     is possible because the values are in memory.
     """
 
-    def __init__(self, app: "AppState") -> None:
+    def __init__(self, app: "AppState", allowed: Visibility = EVERYTHING) -> None:
         self._app = app
+        self._allowed = allowed
         self._now = int(time.time())
 
     @property
@@ -57,14 +59,19 @@ class RecentCharts:
         """Whether a chart may be empty because there are more series than the history records."""
         return self._app.metrics.is_full
 
-    def chart(self, names: str | Sequence[str], labels: Mapping[str, object], total: bool) -> Chart:
+    def chart(
+        self, names: str | Sequence[str], labels: Mapping[str, object], total: bool
+    ) -> Chart | None:
         """Return a chart of one metric, or of several that have the same unit and dimension.
 
         ``labels`` selects the series, for example by topic. For a broker metric with empty
         ``labels``, the chart has one line per broker, or one line with their sum if ``total`` is
-        true.
+        true. Returns None if the user may not see the chart.
         """
         metrics = [SAMPLED_METRICS[name] for name in ([names] if isinstance(names, str) else names)]
+        texts = {name: str(value) for name, value in labels.items()}
+        if not all(self._allowed.allows_labels(each.name, texts) for each in metrics):
+            return None
         first = metrics[0]
         series = [each for metric in metrics for each in self._series(metric, labels, total)]
         tab = next(iter(DIMENSIONS[first.dimension]), "instance")
@@ -95,6 +102,8 @@ class RecentCharts:
         return [Series(title_of(metric), cluster_total([line.points for line in lines], members))]
 
     def _points(self, name: str, key: "Key") -> list[Point]:
+        if not self._allowed.allows(name, key):
+            return []
         return self._app.metrics.live.points(name, key, self._now)
 
 

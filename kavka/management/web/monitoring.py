@@ -8,8 +8,8 @@ import msgspec
 from starlette.responses import Response
 
 from kavka.client.admin.statistics import Reading
-from kavka.management.http.permissions import Visibility, visibility
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visibility import Visibility, visibility
 from kavka.management.metrics import recent
 from kavka.management.metrics.history import step_for
 from kavka.management.metrics.names import BROKER, GROUP, INSTANCE, METRICS, TOPIC, Metric
@@ -59,7 +59,7 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
     chosen = "" if query.of == "instance" else getattr(query, query.of)
     if query.of in ("topic", "group"):
         chosen = chosen or next(iter(resources), "")
-    if chosen and not allowed.allows(TABS[query.of], (chosen,)):
+    if query.of in ("topic", "group") and chosen and not allowed.describes({query.of: chosen}):
         raise Problem(
             404, "RESOURCE_NOT_FOUND", tr("No charts are available for %(name)s", name=chosen)
         )
@@ -68,10 +68,11 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
     charts: list[tuple[str | None, Chart]] = []  # each with its metric name, for alarm rules
     if query.of == "instance":
         keys = [()]
+    if query.of == "instance" and not allowed.hides_traffic:
         brokers = _resources(allowed, "broker", sample.reading)
         charts = [(None, await reader.total(METRICS[name], brokers)) for name in _TOTALS]
     if keys:
-        metrics = metrics_of(TABS[query.of])
+        metrics = [e for e in metrics_of(TABS[query.of]) if allowed.allows(e.name, keys[0])]
         charts += [(each.name, await reader.overlaid(each, keys)) for each in metrics]
     return page(
         call,
@@ -80,6 +81,7 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
         chosen=chosen,
         resources=resources,
         charts=charts,
+        is_hidden=bool(keys) and not charts,
         step=reader.step,
         ranges=RANGES,
     )

@@ -8,12 +8,14 @@ from starlette.responses import JSONResponse, Response
 
 from kavka.client.admin.groups import list_groups
 from kavka.client.admin.topics import list_topics
+from kavka.management.api.alarms import visible_snapshot
 from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call, get
 from kavka.management.http.signature import segment
 from kavka.management.web.languages import catalogue
 from kavka.management.web.menu import ENTRIES
 from kavka.management.web.page import page, page_language
+from kavka.management.web.page_access import may_open
 from kavka.runtime.texts import tr, translate
 
 _MATCHES_MAX: Final = 20
@@ -60,6 +62,7 @@ async def _candidates(call: Call) -> list[Match]:
         *(
             Match(translate(each.label, translations), menu_page, each.icon, each.path)
             for each in ENTRIES
+            if may_open(call, each.path)
         ),
     ]
 
@@ -67,5 +70,5 @@ async def _candidates(call: Call) -> list[Match]:
 @get("/alarms:count")
 async def alarm_count(call: Call) -> Response:
     """Count the rules with raised alarms, which are the rows of the alarm page."""
-    alarms = (await call.app.alarms.snapshot()).open if await has_role(call, "viewer") else []
+    alarms = (await visible_snapshot(call)).open if await has_role(call, "viewer") else []
     return JSONResponse({"raised": len({each.rule for each in alarms if each.state == "raised"})})

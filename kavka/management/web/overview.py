@@ -25,6 +25,7 @@ from kavka.management.api.topic_lists import current_flavour
 from kavka.management.http.libraries import version_numbers
 from kavka.management.http.permissions import has_role, require_role
 from kavka.management.http.routes import Call, get
+from kavka.management.http.visibility import visibility
 from kavka.management.instances.instance import Instance
 from kavka.management.instances.views import own_folder, select
 from kavka.management.web.cluster_name import cluster_name
@@ -75,7 +76,8 @@ async def home(call: Call) -> Response:
     found = assess(facts, for_scripts=False)
     viewer = await has_role(call, "viewer")
     open_alarms = (await alarms(call)).open if viewer else []
-    sample = await call.sample()
+    allowed = await visibility(call)
+    sample = allowed.filter(await call.sample())
     errors: dict[int, Exception] = {}
     groups = {group.name for group in await list_groups(call.cluster, errors=errors)}
     lags = _lags(sample, "consumer_messages_remained")
@@ -85,6 +87,7 @@ async def home(call: Call) -> Response:
     return page(
         call,
         "overview",
+        allowed=allowed,
         name=cluster_name(call),
         cluster=cluster,
         health=found,
@@ -99,7 +102,7 @@ async def home(call: Call) -> Response:
         versions=_versions(facts),
         levels=await versions(call),
         instances=await _instances(call),
-        rows=await rows_of(call, cluster.brokers, topics),
+        rows=await rows_of(call, sample, cluster.brokers, topics),
         uneven=uneven_leaders(leaders, sample.reading),
         topics=len(user_topics),
         partitions=sum(len(each.partitions) for each in user_topics),
@@ -108,6 +111,7 @@ async def home(call: Call) -> Response:
         groups_partial=bool(errors or call.unresponsive)
         or not has_all_coordinators(topics, facts.reports),
         total_lag=_lags(sample, "group_msgs")[()],
+        deleted_lags=sample.deleted_lags,
         lagging=sorted(lagging, key=lambda each: each[1], reverse=True)[:_LAGGING_MAX],
         flavour=await current_flavour(call),
         raised=list({e.rule: e.level for e in open_alarms if e.state == "raised"}.values()),
@@ -138,11 +142,11 @@ def _links(found: Health, cluster: ClusterDescription, *, viewer: bool) -> dict[
     """Return the URL of the page that explains each check's result."""
     checks = found.checks
     links = {name: f"/health#{name}" if viewer else "/topics" for name in checks.by_name()}
-    links |= {"brokers": "/brokers", "capacity": "/capacity"}
+    links |= {"brokers": "/brokers", "capacity": "/capacity" if viewer else "/brokers"}
     if checks.controller.state == "ok":
         links["controller"] = f"/brokers/{cluster.controller_id}"
     if checks.capacity.is_problem:
-        links["producers"] = "/capacity"
+        links["producers"] = links["capacity"]
     return links
 
 
@@ -192,9 +196,10 @@ async def _client_listeners(call: Call, brokers: list[Broker]) -> list[Listener]
     ] or listeners
 
 
-async def rows_of(call: Call, brokers: list[Broker], topics: list[Topic]) -> list[BrokerRow]:
-    """Build the rows of the broker table."""
-    sample = await call.sample()
+async def rows_of(
+    call: Call, sample: "Sample", brokers: list[Broker], topics: list[Topic]
+) -> list[BrokerRow]:
+    """Build the rows of the broker table from the part of a sample that the user may see."""
     readings = {each.id: sample.reading.brokers.get(each.id) for each in brokers if each.alive}
     disks = {node: BrokerCapacity(node) for node in readings}
     if await has_role(call, "viewer"):  # others may not read the capacity threshold

@@ -7,7 +7,7 @@ from :data:`NOTES`.
 """
 
 from collections.abc import Mapping
-from functools import cache
+from functools import cache, partial
 from hashlib import sha256
 from pathlib import Path
 from typing import Any, Final
@@ -21,6 +21,7 @@ from kavka import __version__
 from kavka.management.http import auditing
 from kavka.management.http.routes import FORM_TOKEN, Call, get
 from kavka.management.http.signature import segment
+from kavka.management.http.visibility import NO_SUMS, Visibility
 from kavka.management.problems import Problem
 from kavka.management.web import formats
 from kavka.management.web.cluster_name import cluster_label
@@ -28,6 +29,7 @@ from kavka.management.web.form_errors import error_text
 from kavka.management.web.languages import LANGUAGES, catalogue, language_of
 from kavka.management.web.menu import MENU, entry_of
 from kavka.management.web.metric_charts import RecentCharts
+from kavka.management.web.page_access import may_open
 from kavka.management.web.template_contexts import PageContext, rendering
 from kavka.runtime.texts import Text, tr, translate
 from kavka.runtime.tracebacks import without_frames
@@ -40,6 +42,7 @@ _THEMES: Final = ("light", "dark")
 
 NOTES: Final = {
     "created": tr("Created."),
+    "known": tr("The subject already has this schema, so no version was added."),
     "deleted": tr("Deleted."),
     "role-kept": tr(
         "The password was removed. The role was kept, so that nothing opens to everyone."
@@ -74,8 +77,10 @@ _LABELS: Final = {
 """Display names of alarm levels, statistics and audit results, for the ``label`` filters."""
 
 
-def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Response:
-    """Render a template in the user's language."""
+def page(
+    call: Call, template: str, *, status: int = 200, allowed: Visibility = NO_SUMS, **values: Any
+) -> Response:
+    """Render a template in the user's language. Charts of sums appear only if ``allowed``."""
     language = page_language(call)
     environment = _environment(language)
     here = call.request.url.path
@@ -86,16 +91,21 @@ def page(call: Call, template: str, *, status: int = 200, **values: Any) -> Resp
             f'<input type="hidden" name="{FORM_TOKEN}" value="{call.form_token}">'
         ),
         "here": here,
-        "recent_charts": RecentCharts(call.app),
+        "may_open": partial(may_open, call),
+        "recent_charts": RecentCharts(call.app, allowed),
     }
     with rendering():
         text = environment.get_template(f"{template}.html").render(
             **values,
             **shared,
+            allowed=allowed,
             cluster_label=cluster_label(call),
             language=language,
             languages=LANGUAGES,
-            menu=MENU,
+            menu=[
+                (heading, [each for each in entries if may_open(call, each.path)])
+                for heading, entries in MENU
+            ],
             menu_entry=entry_of(here),
             note=NOTES.get(call.query.get(_NOTE, "")),
             notices=_notices(call),

@@ -343,8 +343,12 @@ async def submit(call: Call) -> Response:
         if fields.get("do") == "register":
             auditing.set_action("Console", f"POST /schemas/{segment(subject)}")
             registry = await registry_for(call, "operator")
+            before = await registry.live(subject) if call.app.has_external_registry else []
             registered = await registry.register(subject, definition, normalize=normalize)
-            return redirect(_path(subject, registered.version), "created")
+            is_new = registered.is_new
+            if is_new is None:
+                is_new = registered.version not in before
+            return redirect(_path(subject, registered.version), "created" if is_new else "known")
         registry = await registry_for(call, "viewer")
         reasons = await registry.incompatibilities(subject, definition, normalize=normalize)
     except (RegistryFailure, Problem) as failure:

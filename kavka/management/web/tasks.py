@@ -22,7 +22,7 @@ from kavka.management.problems import Problem
 from kavka.management.tasks.export import Export
 from kavka.management.tasks.setting import NAMES
 from kavka.management.web.formats import ranges
-from kavka.management.web.messages import parse_time
+from kavka.management.web.messages import parse_end, parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import join, tr
 
@@ -96,7 +96,7 @@ async def submit(call: Call) -> Response:
                     "topic": fields.get("topic", "").strip(),
                     "format": fields.get("format", "jsonl"),
                     "from": parse_time(fields.get("from", ""), "from"),
-                    "to": parse_time(fields.get("to", ""), "to"),
+                    "to": parse_end(fields.get("to", ""), "to"),
                 }
                 await export(call, msgspec.convert(request, Export))
             case "setting":

@@ -30,6 +30,7 @@ from kavka.management.api.topics import (
     update,
 )
 from kavka.management.http.routes import Call, get, post
+from kavka.management.http.visibility import visibility
 from kavka.management.metrics.health import damage_of
 from kavka.management.metrics.sampler import Sample
 from kavka.management.problems import Problem
@@ -135,7 +136,8 @@ def _number(fields: dict[str, list[str]], name: str) -> int | None:
 
 async def _confirm_deletion(call: Call, names: list[str]) -> Response:
     """Show the deletion confirmation, with each topic's consumer groups and produce rate."""
-    sample = await call.app.metrics.sampler.poll()
+    polled = await call.app.metrics.sampler.poll()
+    sample = (await visibility(call)).filter(polled)
     readers = await _readers(call, sample, names)
     rates = sample.values.get("topic_messages_in_rate", {})
     return page(call, "topics_delete", names=names, readers=readers, rates=rates)
@@ -192,13 +194,15 @@ class PartitionRow(NamedTuple):
 class Reader(NamedTuple):
     """A consumer group that has committed offsets for a topic.
 
-    If ``partial`` is true, ``lag`` is only a lower bound.
+    If ``partial`` is true, ``lag`` is only a lower bound. ``deleted`` is the part of it whose
+    records are already deleted.
     """
 
     name: str
     state: str
     lag: float | None
     partial: bool
+    deleted: int
 
 
 @get("/topics/{topic}")
@@ -360,5 +364,6 @@ async def _readers(
         } & readers.keys():
             key = group.name, topic
             lag = lags.get(key, bounds.get(key))
-            readers[topic].append(Reader(group.name, group.state, lag, key in bounds))
+            deleted = sample.deleted_lags.get(key, 0)
+            readers[topic].append(Reader(group.name, group.state, lag, key in bounds, deleted))
     return readers

@@ -177,9 +177,12 @@ function startTail(tail) {
   let unreadable = 0;
   let paused = false;
   let connection = null; // "open" or "lost" after the first attempt
+  let exists = true;
 
   function showState() {
-    const state = connection === "open" && paused ? "paused" : connection;
+    let state = connection;
+    if (connection === "open" && paused) state = "paused";
+    if (connection === "open" && !exists) state = "deleted";
     for (const each of tail.querySelectorAll("[data-state]")) {
       each.hidden = each.dataset.state !== state;
     }
@@ -212,7 +215,13 @@ function startTail(tail) {
 
   source.addEventListener("unreadable", ({ data }) => { unreadable += Number(data); });
 
+  source.addEventListener("exists", ({ data }) => {
+    exists = JSON.parse(data);
+    showState();
+  });
+
   source.addEventListener("open", () => {
+    exists = true;
     if (connection === "lost") tail.querySelector("[data-gap]").hidden = false;
     connection = "open";
     showState();
