@@ -89,6 +89,7 @@ def new_topic(broker):
 def shortest_slices(monkeypatch):
     """Give the first turn ten appends, and each further one a single append."""
     monkeypatch.setattr(k00_produce, "_APPENDS_PER_TURN", 10)
+    monkeypatch.setattr(k00_produce, "_APPENDS_PER_STEP", 1)
     monkeypatch.setattr(time_slicing, "SLICE_SECONDS", 0)
 
 
@@ -128,6 +129,23 @@ def test_other_work_runs_between_the_appends(new_topic, after_append, monkeypatc
     assert progress[0] == 10
     assert len(set(progress)) >= PARTITIONS - 10
     assert topic.base_offsets() == {(0, 2) if hours else (0,)}
+
+
+@pytest.mark.parametrize(
+    ("hours", "expected"), [(0, [10, 11, 21, 30]), (5, [*range(10, 31)])], ids=["no rolls", "rolls"]
+)
+def test_only_rolls_are_appended_one_by_one(new_topic, after_append, monkeypatch, hours, expected):
+    monkeypatch.setattr(k00_produce, "_APPENDS_PER_STEP", 10)
+    topic = new_topic()
+    topic.write(NOW - hours * HOUR_MS)
+    progress = set()
+
+    def other_work():
+        progress.add(sum(topic.partition(i).log.log_end_offset == 2 for i in range(PARTITIONS)))
+
+    after_append.update(dict.fromkeys(range(PARTITIONS), other_work))
+    assert topic.write(NOW) == {(ErrorCode.NONE, 1)}
+    assert sorted(progress) == expected
 
 
 def test_a_request_that_fits_its_turn_needs_no_task(new_topic, monkeypatch):
