@@ -59,6 +59,7 @@ class AppendRules:
 
     __slots__ = (
         "_fast_path_size_max",
+        "_limits_age",
         "after_max_ms",
         "before_max_ms",
         "codec",
@@ -89,6 +90,7 @@ class AppendRules:
         self.after_max_ms = after_max_ms
         self.codec = codec
         self.level = level
+        self._limits_age = before_max_ms < UNBOUNDED
         stores_as_sent = codec is None and timestamp_type == CREATE_TIME
         self._fast_path_size_max = max_message_bytes if stores_as_sent else 0
 
@@ -146,9 +148,8 @@ class AppendRules:
             or (attributes and not _is_usual(attributes, size, produce_version))
             # An idempotent producer has sent a sequence.
             or (base_sequence < 0 and producer_id >= 0)
-            # Its max timestamp is plausible, unlike the -1 of Sarama before 1.45.1.
-            or max_timestamp < first_timestamp
-            or max_timestamp < NO_TIMESTAMP
+            # It has a max timestamp, unlike Sarama's before 1.45.1, or no timestamps at all.
+            or (max_timestamp < 0 and not max_timestamp == first_timestamp == NO_TIMESTAMP)
             # That timestamp is not too far ahead.
             or (max_timestamp > now_ms and max_timestamp - now_ms > self.after_max_ms)
             # Its records are few enough for the event loop.
@@ -170,7 +171,10 @@ class AppendRules:
             or (self.compacted and not keyed)
             or first_timestamp + most != max_timestamp
             # The earliest timestamp is not too old, and has not wrapped around.
-            or now_ms - first_timestamp - least > self.before_max_ms
+            or (
+                (self._limits_age or least < 0)
+                and now_ms - first_timestamp - least > self.before_max_ms
+            )
         ):
             return None
         return fields

@@ -8,9 +8,10 @@ from types import FunctionType
 from typing import Any, Final
 
 from kavka.protocol.records import walk as source
-from kavka.protocol.records.walk import Payload, Summary
-from kavka.protocol.records.walker import Form
+from kavka.protocol.records.walker import Form, Walk
 from kavka.runtime.platform import lower_priority
+
+SHORT_BYTES_MAX: Final = 64 * 1024  # such a walk is shorter than a wait for the GIL
 
 _RECORD_COST: Final = 8
 _HEADER_COST: Final = 3
@@ -28,15 +29,9 @@ def compile_walk(cache: str) -> Form:
     config.CACHE_DIR = cache
     config.BOUNDSCHECK = 1  # the walk relies on it, and the environment cannot override this
     scope = _compiled_scope()
-    holding_gil = _entry(scope, "short", b"", nogil=False)
-    releasing_gil = _entry(scope, "long", memoryview(b""), nogil=True)
-
-    def walk_long(payload: Payload, count: int, headers_max: int) -> Summary:
-        view = memoryview(payload).toreadonly()  # any other type would be compiled separately
-        summary: Summary = releasing_gil(view, count, headers_max)
-        return summary
-
-    return Form(holding_gil, walk_long, _RECORD_COST, _HEADER_COST)
+    holding_gil = _entry(scope, "short", nogil=False)
+    releasing_gil = _entry(scope, "long", nogil=True)
+    return Form(holding_gil, releasing_gil, SHORT_BYTES_MAX, _RECORD_COST, _HEADER_COST)
 
 
 def _compiled_scope() -> dict[str, Any]:
@@ -52,13 +47,18 @@ def _compiled_scope() -> dict[str, Any]:
     return scope
 
 
-def _entry(scope: dict[str, Any], name: str, example: Payload, *, nogil: bool) -> Any:
-    """Return the compiled walk for payloads of the type of ``example``."""
+def _entry(scope: dict[str, Any], name: str, *, nogil: bool) -> Walk:
+    """Return the compiled walk, which reads any contiguous buffer of bytes in place.
+
+    It is called without numba's dispatcher, which would take as long as a small batch, and would
+    compile bytes, read-only views and writable views separately.
+    """
     copy = FunctionType(source.walk.__code__, scope)
     copy.__qualname__ = name  # of its files in the cache
-    compiled = _jit(copy, cache=True, nogil=nogil)
-    compiled(example, 0, 0)
-    compiled.disable_compile()  # a later call must never take seconds
+    dispatcher = _jit(copy, cache=True, nogil=nogil)
+    dispatcher(memoryview(b""), 0, 0)
+    (signature,) = dispatcher.signatures
+    compiled: Walk = dispatcher.get_overload(signature)
     return compiled
 
 

@@ -12,7 +12,7 @@ from kavka.broker.network.buffers import BufferPool
 from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.records.batch import Record, build_batch
-from kavka.protocol.records.walker import INTERPRETED, walker
+from kavka.protocol.records.walker import walker
 from kavka.testing import Kavka
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
@@ -24,7 +24,7 @@ SETTINGS = {"log.cleaner.enable": "false", "log.retention.ms": "-1"}
 
 @pytest.fixture(autouse=True)
 def _too_many_records_for_the_event_loop(monkeypatch):
-    monkeypatch.setattr(walker, "form", INTERPRETED._replace(record_cost=1000))
+    monkeypatch.setattr(walker.form, "record_cost", 1000)
 
 
 class Buffers:

@@ -12,7 +12,8 @@ import pytest
 
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records.budget import UNLIMITED, Budget, OverBudget
-from kavka.protocol.records.walker import SHORT_PAYLOAD_BYTES, Walker
+from kavka.protocol.records.compiled_walk import SHORT_BYTES_MAX
+from kavka.protocol.records.walker import Walker
 from tests.unit.protocol.records import walk_fuzzer
 
 pytestmark = pytest.mark.skipif(
@@ -60,7 +61,7 @@ def test_a_minute_of_fuzzing_finds_no_difference(forms):
     walk_fuzzer.fuzz(forms, 1_000_000, seconds=60)
 
 
-@pytest.mark.parametrize("before", [0, SHORT_PAYLOAD_BYTES // 7 + 1], ids=["short", "long"])
+@pytest.mark.parametrize("before", [0, SHORT_BYTES_MAX // 7 + 1], ids=["short", "long"])
 @pytest.mark.parametrize("message", MALFORMED)
 def test_no_error_keeps_a_reference_to_the_payload(walker, message, before):
     content = EMPTY_RECORD * before + bytes.fromhex(MALFORMED[message])
