@@ -232,7 +232,7 @@ class LargeFrame:
         return True
 
     def handled(self, response: object) -> None:
-        """Return the frame's buffer to the pool once ``response`` is complete.
+        """Return the frame's buffer to the pool once the request of ``response`` has taken effect.
 
         This applies only if the request handler kept the buffer by calling :meth:`detach`.
         """
@@ -240,7 +240,7 @@ class LargeFrame:
         if allocation is None:
             return
         if isinstance(response, Pending) and not response.done:
-            response.when_done = partial(_give_back, self._pool, allocation, response)
+            response.when_applied = partial(_give_back, self._pool, allocation, response)
         else:
             self._pool.discard(allocation)
 
@@ -252,7 +252,7 @@ class LargeFrame:
 
 
 def _give_back(pool: "BufferPool", allocation: "Allocation", response: Pending) -> None:
-    """Return the buffer of a finished request. A fresh one would cost a fault for each page."""
+    """Return the buffer of an applied request. A fresh one would cost a fault for each page."""
     may_be_in_use = response.cancelled or response.error is not None  # its work was not awaited
     if may_be_in_use:
         pool.discard(allocation)

@@ -71,6 +71,7 @@ class Pending:
         "response",
         "since",
         "unpause",
+        "when_applied",
         "when_done",
     )
 
@@ -84,6 +85,7 @@ class Pending:
         self.since = 0.0  # monotonic time at which the wait began; 0 before that
         self.unpause: Callable[[], None] | None = None  # set by a connection that this pauses
         self.when_done: Callable[[], None] | None = None  # called once the handler is finished
+        self.when_applied: Callable[[], None] | None = None  # the same, or at end_exclusive()
         self._awaiter: Awaiter | None = None
         self._on_disconnect: Callable[[], None] | None = None
 
@@ -106,9 +108,13 @@ class Pending:
         self.complete(None)
 
     def end_exclusive(self) -> None:
-        """Let the connection handle further requests, because this one has taken effect."""
+        """Let the connection handle further requests, because this one has taken effect.
+
+        If the handler has kept the request's frame, it must not use that afterwards.
+        """
         assert self.exclusive and not self.done
         self.exclusive = False
+        self._note_applied()
         if self.unpause is not None and not self.cancelled:
             self.unpause()
 
@@ -136,7 +142,13 @@ class Pending:
             callback()
             self._finish()  # a handler without a callback keeps running and completes later
 
+    def _note_applied(self) -> None:
+        when_applied, self.when_applied = self.when_applied, None
+        if when_applied is not None:
+            when_applied()
+
     def _finish(self) -> None:
+        self._note_applied()
         when_done, self.when_done = self.when_done, None
         if when_done is not None:
             when_done()

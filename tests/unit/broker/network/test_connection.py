@@ -490,6 +490,17 @@ def test_a_kept_frame_counts_until_its_request_completes(make_network) -> None:
     assert network.buffers.granted_bytes == 0
 
 
+def test_a_kept_frame_is_freed_when_its_request_has_taken_effect(make_network) -> None:
+    network = make_network(budget=200_000)
+    client, _ = network.client()
+    network.send(client, frame(Command.HOLD, 1, bytes(150_000)))
+    network.service.parked[1].end_exclusive()
+    assert network.buffers.granted_bytes == 0
+    network.send(client, frame(Command.HOLD, 2, bytes(150_000)))
+    network.complete(1)
+    assert network.buffers.granted_bytes == 150_008
+
+
 def test_a_failed_allocation_closes_only_its_connection(network, monkeypatch, lines) -> None:
     def fail(*args: int) -> None:
         raise OSError(errno.ENOMEM, "out of memory")  # Windows commits a whole map at once
