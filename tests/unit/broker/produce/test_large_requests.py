@@ -13,6 +13,7 @@ from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol.messages.k00_produce import ProduceResponse
 from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.records.walker import walker
+from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.testing import Kavka
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
@@ -156,6 +157,17 @@ def test_requests_that_are_held_during_a_start_keep_their_records(buffers, broke
     expected = [value for seed in range(3) for value in values_of(seed)]
     assert read({"bootstrap.servers": broker.bootstrap}, "t") == expected
     assert buffers.reusable == buffers.kept
+
+
+def test_a_request_that_awaits_its_acknowledgement_holds_up_nothing(buffers, broker, monkeypatch):
+    monkeypatch.setattr(ReplicaManager, "_request_flush", lambda *_: None)
+    with connect(broker) as client:
+        client.create_topics("synced", **{"flush.messages": "1"})
+        log = broker.parts.replicas.partition("synced", 0).log
+        for seed in range(3):
+            client.send(large_request("synced", seed), 7)
+            wait_for("the append", lambda count=seed + 1: log.log_end_offset == count * RECORDS)
+        wait_for("the buffers", lambda: len(buffers.reusable) == 3)
 
 
 @pytest.mark.parametrize("acks", [0, -1])

@@ -8,6 +8,7 @@ import pytest
 from kavka.broker.embed import EmbeddedBroker
 from kavka.broker.handlers import k00_produce
 from kavka.broker.transactions.verification import TransactionVerifier
+from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.messages.k00_produce import PartitionProduceData, ProduceResponse
 from kavka.protocol.records.batch import Record, build_batch
@@ -156,11 +157,11 @@ def test_a_request_that_fits_its_turn_needs_no_task(new_topic, monkeypatch):
     assert topic.write(NOW) == {(ErrorCode.NONE, 1)}
 
 
-@pytest.mark.parametrize("size", [100, 20_000, 100_000], ids=["small", "copied", "kept"])
+@pytest.mark.parametrize("size", [100, 20_000], ids=["copied", "kept"])
 def test_pipelined_records_are_stored_whole(new_topic, size, monkeypatch):
     def reusing_the_buffer(broker, request, *arguments):
         pending = append_later(broker, request, *arguments)
-        if len(request.body) <= k00_produce._COPIED_BYTES_MAX:
+        if len(request.body) < RECEIVE_BUFFER_BYTES:
             request.body[:] = bytes(len(request.body))
         return pending
 
