@@ -65,7 +65,19 @@ async def _compile() -> Form:
         if child.returncode:
             last_line = errors.decode(errors="replace").strip().rpartition("\n")[2]
             raise CompilationFailed(last_line or f"the compiler's status is {child.returncode}")
-        return await asyncio.to_thread(compile_walk, cache)
+        return await _load(cache)
+
+
+async def _load(cache: str) -> Form:
+    """Load the compiled walk in a thread, and wait for that even if the broker stops.
+
+    Without its directory, numba would compile again, and leave a new one that is not private.
+    """
+    loading = asyncio.create_task(asyncio.to_thread(compile_walk, cache))
+    try:
+        return await asyncio.shield(loading)
+    finally:
+        await asyncio.wait([loading])
 
 
 def _require_memory() -> None:

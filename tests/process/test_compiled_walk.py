@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import sys
+import threading
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -148,4 +149,23 @@ def test_a_stop_ends_the_compiler_and_removes_its_directory(monkeypatch, caches)
         return int(mark.name)
 
     assert not psutil.pid_exists(asyncio.run(run()))
+    assert not caches[0].exists()
+
+
+def test_a_stop_leaves_the_directory_until_the_walk_is_loaded(monkeypatch, caches):
+    loads, may_end = threading.Event(), threading.Event()
+    with_compiler(monkeypatch, "")
+    monkeypatch.setattr(walk_compiler, "compile_walk", lambda _: (loads.set(), may_end.wait(60)))
+
+    async def run():
+        task = asyncio.create_task(walk_compiler.compile_when_busy())
+        await until(loads.is_set)
+        task.cancel()
+        await asyncio.wait([task], timeout=0.1)
+        was_kept = caches[0].exists()
+        may_end.set()
+        await asyncio.wait([task])
+        return was_kept
+
+    assert asyncio.run(run())
     assert not caches[0].exists()
