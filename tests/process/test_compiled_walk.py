@@ -8,6 +8,7 @@ import threading
 from contextlib import suppress
 from importlib.util import find_spec
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.request import urlopen
 
 import psutil
@@ -106,7 +107,7 @@ def with_compiler(monkeypatch, code):
 
 def test_the_broker_loads_what_its_child_has_written(monkeypatch, caches):
     def load(cache):
-        return INTERPRETED._replace(record_cost=int(Path(cache, "cost").read_text()))
+        return SimpleNamespace(record_cost=int(Path(cache, "cost").read_text()))
 
     with_compiler(monkeypatch, "import sys; open(sys.argv[1] + '/cost', 'w').write('7')")
     monkeypatch.setattr(walk_compiler, "compile_walk", load)

@@ -277,8 +277,12 @@ def test_a_request_of_many_small_batches_takes_several_turns(
         per_turn[-1] += count
         return scan(self, payload, count, budget)
 
+    def in_a_new_turn(*arguments, **options):
+        per_turn.append(0)
+        return run_slice(*arguments, **options)
+
     monkeypatch.setattr(Walker, "scan", noting)
-    monkeypatch.setattr(scheduler, "run_slice", lambda *a: per_turn.append(0) or run_slice(*a))
+    monkeypatch.setattr(scheduler, "run_slice", in_a_new_turn)
     request = produce_request(topic, b"")
     data = PartitionProduceData(index=0, records=batch(200, **fields))
     request.topic_data[0].partition_data = [data] * 100
