@@ -8,7 +8,7 @@ from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.budget import HEADER_COST, RECORD_COST, Budget
 from kavka.protocol.records.walk import Malformed, Payload, Summary, walk
 
-_SHORT_BYTES_MAX: Final = 1024  # a copy of so few records does not pay
+_SHORT_BYTES_MAX: Final = 512  # a copy of so few records does not pay
 _LARGE_RECORD_BYTES: Final = 2048  # copying it takes as long as reading its sizes through a view
 _HEADERS: Final = 4  # an index into a Summary
 

@@ -527,3 +527,22 @@ def test_fast_path_accepts_a_typical_batch(codec: int, producer: dict[str, int])
     fields = {**producer, **({"base_sequence": 0} if producer else {})}
     data = one(codec=codec, **fields)
     assert rules().try_fast_path(memoryview(data), NOW, 8, Slice()) == read_header(data)
+
+
+def test_fast_path_accepts_a_batch_without_timestamps_but_not_without_only_its_max() -> None:
+    without_any = bytearray(build_batch(records(timestamp=-1), base_offset=0))
+    assert rules().try_fast_path(memoryview(without_any), NOW, 8, Slice())
+    budget = Slice()
+    assert not rules().try_fast_path(memoryview(one(max_timestamp=-1)), NOW, 8, budget)
+    assert budget.left == Slice().left  # only the normal path parses it
+
+
+def test_fast_path_leaves_a_timestamp_that_wraps_around() -> None:
+    deltas = [0, NOW + 2, -(2**63)]
+    wrapping = [Record(n, delta, b"key", b"value") for n, delta in enumerate(deltas)]
+    data = bytearray(build_batch(wrapping, base_offset=0, max_timestamp=NOW))
+    data[27:35] = (-2).to_bytes(8, signed=True)  # the first timestamp
+    fix_checksum(data)
+    assert rules().try_fast_path(memoryview(data), NOW, 8, Slice()) is None
+    ((header, _),) = check(data).batches
+    assert header.max_timestamp == 2**63 - 2

@@ -3,6 +3,7 @@
 These tests share one file, so that only one process compiles.
 """
 
+import gc
 import os
 import sys
 import threading
@@ -76,6 +77,16 @@ def test_no_error_keeps_a_reference_to_the_payload(walker, message, before):
         assert sys.getrefcount(payload) == references
     payload.release()
     buffer.clear()  # fails if any view is left
+
+
+@pytest.mark.parametrize("count", [1, SHORT_BYTES_MAX // 7 + 1], ids=["short", "long"])
+def test_a_walk_stays_within_its_view(walker, count):
+    buffer = memoryview(bytearray(b"\xff" + EMPTY_RECORD * count))
+    gc.collect()  # the compiled code must outlive numba's dispatcher
+    for view in (buffer, buffer.toreadonly()):
+        assert walker.scan(view[1:], count, UNLIMITED)[:2] == (0, 0)
+        with pytest.raises(KafkaError, match="truncated"):
+            walker.scan(view[1 : -len(EMPTY_RECORD)], count, UNLIMITED)
 
 
 def test_the_walk_stops_at_the_budget_for_headers(walker):
