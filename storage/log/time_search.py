@@ -5,8 +5,9 @@ batch header of a segment. Each search is therefore a generator of short steps. 
 batches that can hold its result, and leaves large or compressed ones to a thread. A search raises
 KafkaError if the log is offline or a batch is corrupt.
 
-A batch that is too large to decode counts as one record, with the batch's first offset and its max
-timestamp. A consumer that starts there may get older records too, but misses none.
+A batch that has malformed records, or is too large to decode, counts as one record, with the
+batch's first offset and its max timestamp. A consumer that starts there may get older records too,
+but misses none.
 """
 
 from collections.abc import Callable, Generator, Iterable
@@ -14,7 +15,7 @@ from concurrent.futures import Future
 from typing import Final, NamedTuple
 
 from kavka.config.limits import CONVERTED_RECORDS_MAX, DECOMPRESSED_BATCH_BYTES_MAX
-from kavka.protocol.errors import KafkaError
+from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.batch import MAGIC_OFFSET, iter_records, read_header
 from kavka.protocol.records.compression import TooLargeToParse
 from kavka.protocol.records.record import Record
@@ -199,7 +200,9 @@ def _pick_record(
         yield job
     else:
         job()
-    if isinstance(picked.exception(timeout=0), TooLargeToParse):
+    failure = picked.exception(timeout=0)
+    is_malformed = isinstance(failure, KafkaError) and failure.code is ErrorCode.INVALID_RECORD
+    if is_malformed or isinstance(failure, TooLargeToParse):
         return (yield from _whole_batch(log, batch))
     with log.health.during("read"):
         record = picked.result(timeout=0)
@@ -209,7 +212,7 @@ def _pick_record(
 
 
 def _whole_batch(log: Log, batch: BatchPosition) -> Search[TimestampedOffset]:
-    """Return the result for a batch that is too large to decode."""
+    """Return the result for a batch that cannot be decoded."""
     first = batch.base_offset
     if batch.header is None:  # formats 0 and 1 state only their last offset
         log.health.require_online()

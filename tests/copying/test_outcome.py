@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from kavka.client.copy import backup_run, copier
+from kavka.protocol.messages.k30014_append_copy import AppendCopyRequest, AppendCopyResponse
+from kavka.protocol.records.batch import assemble_batch
 from tests.copying.helpers import (
     bounds,
     copy,
@@ -22,6 +24,7 @@ from tests.copying.helpers import (
 )
 from tests.support import secured
 from tests.support.broker_process import BrokerProcess, free_port, running_broker, wait_for
+from tests.support.wire import WireClient
 
 HOUR_MS = 3_600_000
 COMPACTED = "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0"
@@ -116,6 +119,32 @@ def test_until_counts_the_older_records_behind_its_cut(
         assert bounds(new, topic) == (0, 5)
         copy(source, new, "--topic", topic, *cut, "--allow-loss")
         assert not copy(source, new, "--topic", f"{topic}-close", *cut)["lost"]
+
+
+def store_malformed(broker: BrokerProcess, topic: str, timestamp: int) -> None:
+    """Append a batch whose record cannot be decoded, as 1.0.0 did for a producer."""
+    end = bounds(broker, topic)[1]
+    header = {"first_timestamp": timestamp, "max_timestamp": timestamp, "last_offset_delta": 0}
+    data = assemble_batch(b"\xff" * 20, base_offset=end, attributes=0, records_count=1, **header)
+    request = AppendCopyRequest(topic=topic, expected_offset=end, records=data, timeout_ms=30_000)
+    with WireClient(broker.port) as wire:
+        assert not wire.call(request, AppendCopyResponse, 0).error_code
+
+
+@pytest.mark.parametrize("has_backup", [False, True])
+@pytest.mark.parametrize("kept", [1, 2], ids=["before it", "at it"])
+def test_until_leaves_out_a_malformed_batch(
+    old: BrokerProcess, new: BrokerProcess, topic: str, tmp_path: Path, has_backup: bool, kept: int
+) -> None:
+    began = int(time.time() * 1000) - HOUR_MS
+    create(old, topic)
+    for number in range(2):
+        send(producer(old), topic, [number], timestamp=began + number)
+    store_malformed(old, topic, began + 2)
+    if has_backup:
+        copy(old, tmp_path, "--topic", topic)
+    copy(tmp_path if has_backup else old, new, "--topic", topic, "--until", str(began + kept))
+    assert bounds(new, topic) == (0, kept)
 
 
 # -- permissions ----------------------------------------------------------------------------
@@ -278,3 +307,16 @@ def test_a_target_with_its_own_registry_gets_only_records_that_it_can_decode(
         copy(shop, target, "--topic", "refunds")  # a GUID does not depend on the id
         assert copy(shop, target, "--topic", "payments", "--allow-loss")["lost"]
         assert "such as id 1" in refusal(shop, target, "--topic", "payments", "--verify")
+
+
+def test_the_schema_check_reads_past_a_malformed_batch(shop: BrokerProcess, tmp_path: Path) -> None:
+    create(shop, "broken")
+    send(producer(shop), "broken", [0])
+    store_malformed(shop, "broken", int(time.time() * 1000))
+    with with_registry(tmp_path / "data") as target:
+        register(target, tmp_path, "users-value", "age")
+        copy(shop, target, "--topic", "broken")
+        assert bounds(target, "broken") == (0, 2)
+        store_malformed(shop, "broken", int(time.time() * 1000))
+        send(producer(shop), "broken", [0], value=b"\0\0\0\0\1\x0e")
+        assert "such as id 1," in refusal(shop, target, "--topic", "broken")
