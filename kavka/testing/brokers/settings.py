@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from kavka.broker.config_changes import AlterConfigOp, ConfigChange, ConfigResourceType
 from kavka.config.option import ConfigError, Dynamic, Option
 from kavka.config.options import BROKER_OPTIONS
-from kavka.testing.brokers import operations
+from kavka.testing.brokers import ignored_settings, operations
 from kavka.testing.messages.request_log import suggestion
 
 if TYPE_CHECKING:
@@ -19,6 +19,8 @@ async def apply(brokers: Sequence[Broker], settings: Mapping[str, str]) -> None:
     for name in pending:
         if _option(name).dynamic is not Dynamic.CLUSTER_WIDE:
             raise ValueError(f"{name} is fixed at the broker's start: pass it with --set")
+        if reason := ignored_settings.why_ignored(name, settings, has_folder=False):
+            raise ValueError(f"{name} cannot be set: {reason}")
     if changes := [ConfigChange(name, AlterConfigOp.SET, settings[name]) for name in pending]:
         admin = brokers[0].config_admin
         await admin.change(ConfigResourceType.BROKER, "", changes, validate_only=False)

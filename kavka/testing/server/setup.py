@@ -1,21 +1,16 @@
-"""The options and settings of ``kavka serve --ephemeral``, and the refusal of those without effect.
-
-A test broker has no console, keeps its data in memory and chooses its own listeners, so some valid
-settings of a regular broker would do nothing there.
-"""
+"""The options and settings of ``kavka serve --ephemeral``. Those without effect are refused."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
 from kavka.config.option import ConfigError
+from kavka.testing.brokers import ignored_settings
 from kavka.testing.fixtures.security import ELSEWHERE, PLAINTEXT
 
 _OF_ONE_BROKER: Final = frozenset(
     {"advertised.listeners", "broker.id", "listeners", "log.dirs", "node.id", "port"}
 )
-_WITHOUT_LISTENERS: Final = frozenset({"advertised.host.name", "advertised.port", "host.name"})
-"""The settings that give a regular broker its address if ``listeners`` is not set."""
 
 
 class Setup(NamedTuple):
@@ -32,35 +27,23 @@ def usable_settings(config: BrokerConfig, setup: Setup) -> dict[str, str]:
     own = {name: text for name, text in config.static.items() if name not in config.image_defaults}
     # The image's defaults give one broker the container's port and volume.
     settings = config.static if setup.brokers is None else own
+    ignored = {name: why for name in settings if (why := _why_ignored(name, settings, setup))}
     problems = {
         name: f"{name} cannot be used with --ephemeral: {reason}"
-        for name, text in own.items()
-        if (reason := _why_ignored(name, text.strip(), settings, setup))
+        for name, reason in ignored.items()
+        if name in own
     }
     if reason := _why_options_are_ignored(config, settings, setup):
         problems.setdefault("listeners", reason)
     if problems:
         raise ConfigError(next(iter(problems)), "\n".join(problems.values()))
-    return dict(settings)
+    return {name: text for name, text in settings.items() if name not in ignored}
 
 
-def _why_ignored(name: str, value: str, settings: Mapping[str, str], setup: Setup) -> str:
-    is_in_memory = "log.dirs" not in settings
+def _why_ignored(name: str, settings: Mapping[str, str], setup: Setup) -> str:
     if name in _OF_ONE_BROKER and setup.brokers is not None:
         return "with --brokers, each broker gets its own id, port and memory"
-    if name in _WITHOUT_LISTENERS and "listeners" not in settings:
-        return "a test broker listens on 127.0.0.1; use --also-at, or set listeners"
-    if name == "log.dir" and is_in_memory:
-        return "a test broker keeps its data in memory, unless log.dirs is set"
-    if name == "zookeeper.connect" and value and is_in_memory:
-        return "a test broker keeps its metadata in memory; for a cluster, use --brokers"
-    if name.startswith("management.") and name != "management.hosts" and value:
-        return "a test broker has no console and no REST API"
-    if name == "schema.registry.anonymous.access" and value.lower() == "false":
-        return "a test broker's registry needs no credentials"
-    if name == "event.loop.pause.log.ms":
-        return "a test broker does not watch its event loop"
-    return ""
+    return ignored_settings.why_ignored(name, settings, has_folder="log.dirs" in settings)
 
 
 def _why_options_are_ignored(
