@@ -27,6 +27,7 @@ from kavka.runtime.executor import DaemonExecutor, complete
 # The current iteration may have checked its timers already; the next one certainly has not.
 _ITERATIONS: Final = 2
 _WORKERS_MAX: Final = 8
+_TIMESTAMP_MS_MAX: Final = 1 << 62  # leaves room to add a timeout
 _LOOP_TIMEOUT_SECONDS: Final = 10.0  # a loop that is shutting down may never respond
 
 
@@ -74,9 +75,11 @@ class ControlledClock:
         handled at the new time.
 
         Raises:
-            ValueError: If the sum is negative or infinite.
+            ValueError: If the sum is negative, or too large for 64-bit timestamps.
         """
         seconds = total_seconds(seconds, minutes, hours, days)
+        if self.wall_ms() + seconds * 1000 > _TIMESTAMP_MS_MAX:
+            raise ValueError(f"{seconds} s would move the clock too far for 64-bit timestamps")
         self._wall_offset += seconds
         self._advance_timers(seconds)
 
