@@ -5,6 +5,7 @@ A route is a method of the fixture, or a function that translates between that m
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from http import HTTPStatus
 from typing import Annotated, Any, Final, Literal
 
@@ -202,13 +203,7 @@ def _fault(
 ) -> _Json:
     timeout = _timeout(seconds, "fired", fired)
     with _existing_fault(id):
-        has_fired = k.control.wait_for_fault(id, fired or 0, timeout)
-        state = k.control.fault(id)
-    if not has_fired:
-        raise TimeoutError(
-            f"fault {id} fired {state.fired} times, expected at least {fired} within {timeout} s; "
-            f"{state.matched} requests matched it"
-        )
+        state = waiting.for_fault(f"fault {id}", partial(k.control.fault, id), fired or 0, timeout)
     return state._asdict()
 
 
