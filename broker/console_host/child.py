@@ -17,6 +17,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Final
@@ -27,7 +28,6 @@ from kavka.broker.security.authorizer_factory import INTERNAL_PRINCIPAL
 from kavka.config.limits import FRAME_BYTES_MAX_BEFORE_AUTHENTICATION
 from kavka.config.listeners import MANAGEMENT, Endpoint
 from kavka.runtime import children
-from kavka.runtime.executor import DaemonExecutor
 from kavka.runtime.logged_errors import PUBLISHED_SECONDS
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.standing_problems import Kind
@@ -50,13 +50,12 @@ _RECEIVED: Final = b"."
 _EXIT_SECONDS: Final = 3.0  # time for the process to exit before it is killed
 _DRAIN_SECONDS: Final = 20.0  # the same, if it first finishes its requests
 _FAILURE_SECONDS: Final = 45.0  # longer than any restart delay, and too short for an alarm
-_THREADS_MAX: Final = 8
 _DRAIN: Final = b"."
 _ENDPOINT: Final = Endpoint(MANAGEMENT, "PLAINTEXT", "", 0)
 
 _secret: Final = os.urandom(32)  # shared by all management processes of this broker
 # Log recovery can occupy all of the event loop's own threads.
-_threads: Final = DaemonExecutor("kavka-console", _THREADS_MAX)
+_threads: Final = ThreadPoolExecutor(thread_name_prefix="kavka-console")
 
 
 class ManagementConnection(Connection):
