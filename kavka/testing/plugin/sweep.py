@@ -9,7 +9,6 @@ import sys
 from collections.abc import Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from itertools import islice
-from pathlib import Path
 from typing import Any, Final
 
 import pytest
@@ -297,17 +296,6 @@ def _is_question(run: Run, result: Result) -> bool:
     return run.event is Event.REGISTRY_OUTAGE and (result.is_in_doubt or bool(result.exits))
 
 
-def _is_swept_in_passing(config: pytest.Config) -> bool:
-    """Return whether the user has picked a few tests, and only the configuration asks to sweep."""
-    typed = map(str, config.invocation_params.args)
-    if any(each.startswith("--kavka-chaos") for each in typed):
-        return False
-    folder = config.invocation_params.dir
-    paths = [Path(folder, each.partition("::")[0]) for each in config.option.file_or_dir]
-    names_files = bool(paths) and all(map(Path.is_file, paths))
-    return names_files or bool(config.option.keyword or config.getoption("lf", False))
-
-
 def _why_no_runs(undisturbed: Result) -> str:
     if undisturbed.has_own_chaos:
         return _OWN_CHAOS
@@ -375,9 +363,7 @@ class _Reporter:
 
     def _must_try_events(self, config: pytest.Config) -> bool:
         is_worker = hasattr(config, "workerinput")  # it sees only its share of the tests
-        if is_worker or config.option.setuponly or not self._has_run_tests:
-            return False
-        return not _is_swept_in_passing(config)
+        return self._has_run_tests and not is_worker and not config.option.setuponly
 
     def pytest_terminal_summary(self, terminalreporter: Any, config: pytest.Config) -> None:
         """Print the table, what the sweep has left out, and the totals."""
