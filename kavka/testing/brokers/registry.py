@@ -69,8 +69,8 @@ class FixtureRegistry:
         self._lock = threading.Lock()
         self._running: _Running | None = None
         self._before_outage: _Running | None = None
-        self.fails_request: Callable[[], bool] = lambda: False
-        """Asked about each request of an application, which chaos can fail."""
+        self.fails_request: Callable[[str], bool] = lambda _: False
+        """Asked about the path of each request of an application, which chaos can fail."""
         if address:
             self.url()
 
@@ -188,7 +188,7 @@ class FixtureRegistry:
 
         async def admit(request: "Request") -> Caller:
             is_ours = request.headers.get("user-agent") == USER_AGENT  # as from the kavka command
-            if not is_ours and self.fails_request():
+            if not is_ours and self.fails_request(request.scope["path"]):
                 raise Problem(503, "UNAVAILABLE", "Service Unavailable (chaos: registry-outage)")
             return Caller()
 

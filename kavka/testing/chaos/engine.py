@@ -292,10 +292,10 @@ class ChaosRun:
         for each in request.targets:
             request.broker.loop.call_soon(self._history.after_write, request.broker, each)
 
-    def fails_registry_request(self) -> bool:
+    def fails_registry_request(self, path: str) -> bool:
         """Return whether an application's request to the schema registry meets an outage."""
         with self._lock:
-            return self.is_running and self._registry.fails_request()
+            return self.is_running and self._registry.fails_request(path)
 
     def editor(self, request: ClientRequest) -> Callable[[Any], None] | None:
         """Return a function that must change the response to a request, if there is one."""

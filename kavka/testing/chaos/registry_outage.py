@@ -1,8 +1,8 @@
 """The outage of the schema registry, and whether a consumer went on without its records.
 
-The outage begins while a consumer holds records that name a schema. An earlier one would only stop
-the test's own setup. The broker sees requests and not the application, so it reports signs, which
-the test's result must confirm.
+The outage begins when a consumer looks up the schema that its records name. At another request, it
+would only stop a producer or the test's own setup. The broker sees requests and not the
+application, so it reports signs, which the test's result must confirm.
 """
 
 import re
@@ -42,6 +42,7 @@ _SECONDS_MIN: Final = 2.0
 _FAILURES_MIN: Final = 4  # Confluent's clients try so often before the application hears of it
 _BACKOFF_SECONDS: Final = 5.0  # a client that waits to retry may still fetch in the background
 _RECORDS_EXAMINED: Final = 100  # of each delivery
+_DECODER_PATHS: Final = ("/schemas/ids/", "/schemas/guids/")  # a producer asks by subject
 _SCHEMA_HEADERS: Final = ("__key_schema_id", "__value_schema_id")
 _FRAME_BYTES: Final = 5  # a zero, and the schema's id
 
@@ -99,10 +100,11 @@ class RegistryOutage:
             offset = request.fetch_offsets.get(each._replace(group=None), -1)
             outage.has_gone_on |= offset >= outage.inputs[each]
 
-    def fails_request(self) -> bool:
+    def fails_request(self, path: str) -> bool:
         """Count an application's request to the registry, and return whether it must fail."""
         now = real_monotonic()
-        if self._received and self._occasions.is_due(Event.REGISTRY_OUTAGE, "the registry"):
+        is_decoding = bool(self._received) and any(each in path for each in _DECODER_PATHS)
+        if is_decoding and self._occasions.is_due(Event.REGISTRY_OUTAGE, "the registry"):
             self._outage = _Outage(dict(self._received), now, now, set(self._received))
             self._note(Event.REGISTRY_OUTAGE, None)
         if (outage := self._outage) is None:
