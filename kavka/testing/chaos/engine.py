@@ -285,7 +285,12 @@ class ChaosRun:
         self, request: ClientRequest, event: Event | None, plan: Plan | None, until: float
     ) -> None:
         if event and plan and plan.action in (ERROR, DISCONNECT):
-            inputs = self._consequences.inputs()
+            # A group that has ended, as in an earlier test, has not caused this write.
+            inputs = {
+                each: end
+                for each, end in self._consequences.inputs().items()
+                if not self._rebalances.has_left(each.group)
+            }
             self._losses.on_rejection(event, request, plan.topic, until, inputs)
             return
         self._losses.on_write(request, event)

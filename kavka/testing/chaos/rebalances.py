@@ -96,6 +96,10 @@ class Rebalances:
                 return _GAVE_UP.format(name, group.heartbeat_setting)
         return ""
 
+    def has_left(self, name: str | None) -> bool:
+        """Return whether the latest sign of a group's members is that one has left."""
+        return name in self.groups and self.groups[name].has_left
+
     def starts_at_end(self, client_id: str) -> str:
         """Say why no records are held back for a consumer that starts at the end of its topic."""
         return _STARTS_AT_END.format(self._application.against_skipping(client_id))
