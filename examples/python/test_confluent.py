@@ -1,12 +1,17 @@
 """A shop that writes orders, tested with pytest and confluent-kafka."""
 
-from confluent_kafka import Producer
+from confluent_kafka import KafkaException, Producer
+
+
+def confirm(error, record):
+    if error:  # flush() does not report a refused record
+        raise KafkaException(error)
 
 
 def place_order(config, order):
-    producer = Producer(config)
-    producer.produce("orders", order)
-    assert producer.flush(10) == 0
+    producer = Producer(config | {"enable.idempotence": True})
+    producer.produce("orders", order, on_delivery=confirm)
+    producer.flush()
 
 
 def test_an_order_arrives(kavka):
