@@ -42,8 +42,11 @@ async function placeOrder(order) {
   // Without idempotent, a sweep finds that a lost acknowledgement stores the order twice.
   const producer = client().producer({ idempotent: true });
   await producer.connect();
-  await producer.send({ topic: "orders", messages: [{ value: order }] });
-  await producer.disconnect();
+  try {
+    await producer.send({ topic: "orders", messages: [{ value: order }] });
+  } finally {
+    await producer.disconnect(); // an open connection would keep the tests from ending
+  }
 }
 
 // Resolves once it has shipped enough orders. A set makes a redelivered order harmless.
