@@ -166,7 +166,7 @@ class FaultRules:
     def __init__(self) -> None:
         self._rules: dict[int, Rule] = {}
         self._ids = itertools.count(1)
-        self._changed = threading.Condition()
+        self._lock = threading.RLock()
         self.broker_ids: set[int] = set()
         """The ids of the fixture's brokers, including stopped ones."""
         self.history: deque[Rule] = deque(maxlen=RULES_MAX)
@@ -179,7 +179,7 @@ class FaultRules:
         """Activate a fault and return its id. Raises ValueError if the plan is invalid."""
         _validate(plan)
         _require_matchable(plan, sorted(self.broker_ids))
-        with self._changed:
+        with self._lock:
             if len(self._rules) >= RULES_MAX:
                 raise ValueError(f"at most {RULES_MAX} faults can be active; remove some first")
             # The id would be a poor seed, because it depends on the tests that ran before.
@@ -191,20 +191,14 @@ class FaultRules:
 
     def state(self, fault_id: int) -> State:
         """Return a fault's counters. Raises KeyError if it has been removed."""
-        with self._changed:
+        with self._lock:
             rule = self._rules[fault_id]
             holding = sum(not each.cancelled for each in rule.held)
             return State(rule.matched, rule.fired, holding)
 
-    def wait(self, fault_id: int, fired: int, seconds: float) -> bool:
-        """Wait until a fault has fired ``fired`` times. Return False on timeout."""
-        with self._changed:
-            rule = self._rules[fault_id]
-            return self._changed.wait_for(lambda: rule.fired >= fired, seconds)
-
     def release(self, fault_id: int) -> None:
         """Let the requests that a fault has held back continue, and stop the fault from firing."""
-        with self._changed:
+        with self._lock:
             rule = self._rules[fault_id]
             held, rule.held = rule.held, {}
             rule.released = True
@@ -215,7 +209,7 @@ class FaultRules:
 
         Does nothing if the fault has been removed already.
         """
-        with self._changed:
+        with self._lock:
             if fault_id in self._rules:
                 self.release(fault_id)
                 del self._rules[fault_id]
@@ -227,10 +221,9 @@ class FaultRules:
 
     def choose(self, request: ClientRequest) -> Rule | None:
         """Return the first fault that fires for a request, or None if no fault does."""
-        with self._changed:
+        with self._lock:
             for rule in self._rules.values():
                 if rule.matches(request) and rule.fires():
-                    self._changed.notify_all()
                     return rule
         return None
 
@@ -241,7 +234,7 @@ class FaultRules:
         the request continue. If the test has already released the fault, the callback is called
         immediately.
         """
-        with self._changed:
+        with self._lock:
             if not rule.released:
                 rule.held = {each: call for each, call in rule.held.items() if not each.cancelled}
                 rule.held[pending] = release
