@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
 from typing import TYPE_CHECKING, Protocol
 
-from kavka.audit.log import audit_in_steps
+from kavka.audit.log import Change, audit_in_steps
 from kavka.broker.config_changes import ConfigResourceType, collect_overrides
 from kavka.broker.handlers.k32_describe_configs import known_type, require_for, type_name
 from kavka.broker.security.authorization import Operation
@@ -50,8 +50,15 @@ async def handle(
             kind, resource.resource_name, overrides, validate_only=body.validate_only
         )
 
-    responses = await alter_each(broker, request, body.resources, replace, body.validate_only)
+    responses = await alter_each(
+        broker, request, body.resources, replace, _audited_change, body.validate_only
+    )
     return AlterConfigsResponse(responses=responses)
+
+
+def _audited_change(resource: AlterConfigsResource) -> Change:
+    names = [each.name for each in resource.configs if each.value is not None]
+    return {"settings": ",".join(names), "reset": "*"}
 
 
 async def alter_each[ResourceT: _Resource](
@@ -59,6 +66,7 @@ async def alter_each[ResourceT: _Resource](
     request: "Request",
     resources: Sequence[ResourceT],
     alter: Callable[[ConfigResourceType, ResourceT], Awaitable[None]],
+    audited_change: Callable[[ResourceT], Change],
     validate_only: bool,
 ) -> list[AlterConfigsResourceResponse]:
     """Authorize, alter and audit the resources of an AlterConfigs or IncrementalAlterConfigs.
@@ -91,8 +99,12 @@ async def alter_each[ResourceT: _Resource](
             request,
             api_name(request.key),
             (
-                (f"{type_name(each.resource_type).title()}:{each.resource_name}", each.error_code)
-                for each in responses
+                (
+                    f"{type_name(each.resource_type).title()}:{each.resource_name}",
+                    each.error_code,
+                    audited_change(resource),
+                )
+                for resource, each in zip(resources, responses, strict=True)
             ),
         )
         await broker.scheduler.complete(auditing)

@@ -11,6 +11,7 @@ Versions:
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from kavka.audit.log import Change
 from kavka.broker.config_changes import (
     AlterConfigOp,
     ConfigChange,
@@ -44,8 +45,16 @@ async def handle(
                 kind, resource.resource_name, changes, validate_only=body.validate_only
             )
 
-    responses = await alter_each(broker, request, body.resources, change, body.validate_only)
+    responses = await alter_each(
+        broker, request, body.resources, change, _audited_change, body.validate_only
+    )
     return IncrementalAlterConfigsResponse(responses=responses)
+
+
+def _audited_change(resource: AlterConfigsResource) -> Change:
+    changed = [c.name for c in resource.configs if c.config_operation != AlterConfigOp.DELETE]
+    reset = [c.name for c in resource.configs if c.config_operation == AlterConfigOp.DELETE]
+    return {"settings": ",".join(changed), "reset": ",".join(reset)}
 
 
 def _change_loggers(changes: Sequence[ConfigChange], validate_only: bool) -> None:

@@ -11,7 +11,7 @@ import asyncio
 from typing import TYPE_CHECKING
 from weakref import WeakValueDictionary
 
-from kavka.audit.log import audit_each
+from kavka.audit.log import Change, audit_each
 from kavka.broker.quotas import admin
 from kavka.broker.security.authorization import Operation, require_cluster
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -49,7 +49,10 @@ async def handle(
         audit_each(
             request,
             "AlterClientQuotas",
-            ((_audit_resource(result.entity), result.error_code) for result in results),
+            (
+                (_audit_resource(result.entity), result.error_code, _audited_change(entry))
+                for entry, result in zip(body.entries, results, strict=True)
+            ),
         )
     return AlterClientQuotasResponse(entries=results)
 
@@ -71,6 +74,12 @@ def _named(entry: EntryData) -> list[tuple[str, str | None]]:
 def _audit_resource(entity: list[EntityData]) -> str:
     names = ",".join(f"{each.entity_type}={each.entity_name or '<default>'}" for each in entity)
     return f"ClientQuota:{names}"
+
+
+def _audited_change(entry: EntryData) -> Change:
+    changed = [step.key for step in entry.ops if not step.remove]
+    reset = [step.key for step in entry.ops if step.remove]
+    return {"settings": ",".join(changed), "reset": ",".join(reset)}
 
 
 def _failed(error: KafkaError, body: AlterClientQuotasRequest) -> AlterClientQuotasResponse:

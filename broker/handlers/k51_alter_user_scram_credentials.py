@@ -37,18 +37,20 @@ async def handle(
         request,
         "AlterUserScramCredentials",
         (
-            (f"User:{user}", ErrorCode.NONE if error is None else error.code)
-            for user, error in results.items()
+            (f"User:{user}", result.code)
+            if isinstance(result, KafkaError)
+            else (f"User:{user}", ErrorCode.NONE, {"change": result})
+            for user, result in results.items()
         ),
     )
     return AlterUserScramCredentialsResponse(
         results=[
-            AlterUserScramCredentialsResult(user=user)
-            if error is None
-            else AlterUserScramCredentialsResult(
-                user=user, error_code=error.code, error_message=error.message
+            AlterUserScramCredentialsResult(
+                user=user, error_code=result.code, error_message=result.message
             )
-            for user, error in results.items()
+            if isinstance(result, KafkaError)
+            else AlterUserScramCredentialsResult(user=user)
+            for user, result in results.items()
         ]
     )
 

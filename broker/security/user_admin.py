@@ -6,7 +6,7 @@ Each user gets one result. If one of a user's changes is invalid, none of them i
 import hmac
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.sasl import scram
@@ -26,6 +26,8 @@ _NO_NAME: Final = "Username must not be empty"
 
 Iterations = dict[ScramMechanism, int]
 Credentials = dict[ScramMechanism, ScramCredential]
+UserChange = Literal["created", "changed", "deleted"]
+"""The effect of changes on a user, who exists while any mechanism has a credential."""
 
 
 class CredentialChange(NamedTuple):
@@ -131,8 +133,8 @@ async def alter(
     store: "OverrideStore",
     changes: Iterable[CredentialChange],
     before_write: Callable[[], None] = lambda: None,
-) -> dict[str, KafkaError | None]:
-    """Apply the changes and return each user's error, or None on success.
+) -> dict[str, UserChange | KafkaError]:
+    """Apply the changes, and return their effect on each user, or that user's error.
 
     ``before_write`` is called between reading and writing a user, and may raise KafkaError.
     """
@@ -140,18 +142,17 @@ async def alter(
     for change in changes:
         by_user.setdefault(change.user, []).append(change)
 
-    async def attempt(user: str) -> KafkaError | None:
+    async def attempt(user: str) -> UserChange | KafkaError:
         try:
             async with store_timeout():
-                await _alter_one(store, user, by_user[user], before_write)
+                return await _alter_one(store, user, by_user[user], before_write)
         except KafkaError as error:
             return without_frames(error)
         except StoreError as error:
             return store_failure(error)
-        return None
 
     results = iterate_results(attempt, [*by_user], CONCURRENT_CHANGES)
-    return {user: error async for user, error in results}
+    return {user: result async for user, result in results}
 
 
 async def _alter_one(
@@ -159,7 +160,7 @@ async def _alter_one(
     user: str,
     changes: Sequence[CredentialChange],
     before_write: Callable[[], None],
-) -> None:
+) -> UserChange:
     for change in changes:
         _check(change)
     if len({change.mechanism_code for change in changes}) < len(changes):
@@ -168,8 +169,12 @@ async def _alter_one(
             "A user credential cannot be altered twice in the same request",
         )
 
+    existed = exists = False
+
     def apply(overrides: dict[str, str]) -> None:
+        nonlocal existed, exists
         before_write()
+        existed = bool(_described(overrides))
         for change in changes:
             mechanism = _BY_CODE[change.mechanism_code]
             if change.upsertion is not None:
@@ -181,8 +186,12 @@ async def _alter_one(
                     ErrorCode.RESOURCE_NOT_FOUND,
                     "Attempt to delete a user credential that does not exist",
                 )
+        exists = bool(_described(overrides))
 
     await store.update("users", sanitize(user), apply)
+    if not exists:
+        return "deleted"
+    return "changed" if existed else "created"
 
 
 def _check(change: CredentialChange) -> None:

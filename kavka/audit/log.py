@@ -3,6 +3,7 @@
 ::
 
     CreateTopics done resource=Topic:orders principal=User:alice host=10.0.0.7 listener=SASL_SSL …
+    IncrementalAlterConfigs done resource=Topic:orders settings=retention.ms principal=…
     Fetch denied resource=Topic:orders operation=Read principal=User:bob host=10.0.0.9 …
     DeleteTopics failed resource=Topic:orders error=UNKNOWN_TOPIC_OR_PARTITION principal=…
 
@@ -29,7 +30,7 @@ from kavka.protocol.errors import ErrorCode
 from kavka.runtime.clock import Clock, SystemClock
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Sequence
+    from collections.abc import Generator, Iterable, Mapping, Sequence
 
     from kavka.config.listeners import Endpoint
     from kavka.protocol.topics import TopicPartition
@@ -54,6 +55,11 @@ _PLAIN: Final = re.compile(r"[\w.:/@*,=+-]+")
 _OTHERS: Final = "(others)"
 _ANYTHING: Final = "(anything)"
 _DONE: Final = "done"
+
+type Change = Mapping[str, str]
+"""Fields that say what an action changed. They hold names, never values, which can be secrets."""
+type Result = tuple[str, int] | tuple[str, int, Change]
+"""A resource and the error code of an action on it, optionally with what the action changed."""
 
 
 class AuditSource(NamedTuple):
@@ -236,13 +242,18 @@ def audit_login(connection: AuditedConnection, mechanism: str, reason: str) -> N
 
 
 def audit_console_user(
-    name: str, host: str, action: str, resource: str, result: int = ErrorCode.NONE
+    name: str,
+    host: str,
+    action: str,
+    resource: str,
+    result: int = ErrorCode.NONE,
+    change: Change | None = None,
 ) -> None:
     """Log an action that the console itself performed or denied for one of its users.
 
     Such an action is not sent to a broker as a request, so no request handler logs it.
     """
-    _log_result(AuditSource(f"User:{name}", host, MANAGEMENT, ""), action, resource, result)
+    _log_result(AuditSource(f"User:{name}", host, MANAGEMENT, ""), action, resource, result, change)
 
 
 def audit_rejected_connection(host: str, listener: str, rule: str) -> None:
@@ -271,7 +282,7 @@ def audit_automatic_deletion(
     _audit_log.write(_BROKER_SOURCE, "AutomaticDeletion", _DONE, facts)
 
 
-def audit_each(request: AuditedRequest, action: str, results: "Iterable[tuple[str, int]]") -> None:
+def audit_each(request: AuditedRequest, action: str, results: "Iterable[Result]") -> None:
     """Log the result for each resource of a request.
 
     Denied resources are skipped, because :func:`audit_denied` has already logged them.
@@ -281,13 +292,13 @@ def audit_each(request: AuditedRequest, action: str, results: "Iterable[tuple[st
 
 
 def audit_in_steps(
-    request: AuditedRequest, action: str, results: "Iterable[tuple[str, int]]"
+    request: AuditedRequest, action: str, results: "Iterable[Result]"
 ) -> "Generator[None]":
     """Work like :func:`audit_each`, but yield after each resource so that the caller can pause."""
     source = source_of(request.connection)
-    for resource, result in results:
+    for resource, result, *change in results:
         if result not in DENIED:
-            _log_result(source, action, resource, result)
+            _log_result(source, action, resource, result, *change)
         yield
 
 
@@ -303,10 +314,14 @@ def source_of(connection: AuditedConnection) -> AuditSource:
     return AuditSource(connection.principal, host, connection.endpoint.name, connection.client_id)
 
 
-def _log_result(source: AuditSource, action: str, resource: str, result: int) -> None:
+def _log_result(
+    source: AuditSource, action: str, resource: str, result: int, change: Change | None = None
+) -> None:
     facts = f"resource={quote_value(resource)}"
+    # A failure changed nothing, and its names are unchecked: a misplaced password could be one.
     if result == ErrorCode.NONE:
-        _audit_log.write(source, action, _DONE, facts)
+        fields = [f"{name}={quote_value(text)}" for name, text in (change or {}).items() if text]
+        _audit_log.write(source, action, _DONE, " ".join([facts, *fields]))
         return
     outcome = "denied" if result in DENIED else "failed"
     _audit_log.write(source, action, outcome, f"{facts} error={ErrorCode(result).name}")

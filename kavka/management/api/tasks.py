@@ -235,17 +235,17 @@ async def restart_console(call: Call) -> TaskInfo:
 @post("/tasks/{task}:cancel")
 async def cancel(call: Call, task: str, *, dry_run: bool = False) -> None:
     """Cancel a task and roll back its changes where possible."""
-    await _authorized_task(call, task, "admin")
+    found = await _authorized_task(call, task, "admin")
     await call.app.tasks.cancel(task, call.user, dry_run=dry_run)
-    auditing.log("CancelTask", f"Task:{task}")
+    auditing.log("CancelTask", f"Task:{task}", kind=found.kind)
 
 
 @delete("/tasks/{task}")
 async def remove(call: Call, task: str, *, dry_run: bool = False) -> None:
     """Delete a finished task and its file."""
-    await _authorized_task(call, task, "admin")
+    found = await _authorized_task(call, task, "admin")
     await call.app.tasks.remove(task, dry_run=dry_run)
-    auditing.log("DeleteTask", f"Task:{task}")
+    auditing.log("DeleteTask", f"Task:{task}", kind=found.kind)
 
 
 @post("/exports")
@@ -318,5 +318,5 @@ async def _require_read(call: Call, topic: str, broker: int | None = None) -> No
 async def start_task(call: Call, kind: str, parameters: msgspec.Struct) -> TaskInfo:
     """Start a background task on behalf of the current user, and write an audit log entry."""
     name = await call.app.tasks.begin(call.user, kind, parameters)
-    auditing.log("BeginTask", f"Task:{name}")
+    auditing.log("BeginTask", f"Task:{name}", kind=kind)
     return task_info(name, await call.app.tasks.get(name))

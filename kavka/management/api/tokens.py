@@ -93,7 +93,7 @@ async def revoke(call: Call, token: str, *, dry_run: bool = False) -> None:
     if login is not None and login.user != owner and await has_role(call, "admin"):
         owner = login.user
     await call.app.logins.end(owner, token, dry_run=dry_run)
-    auditing.log("RevokeToken", f"Token:{token}")
+    auditing.log("RevokeToken", f"Token:{token}", name=login.label if login else "", owner=owner)
 
 
 def _token_info(name: str, login: Login) -> Token:

@@ -7,14 +7,16 @@ handler sends are audited by the brokers, as for any client. Every entry of a dr
 ``DryRun``, whichever action the handler names.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Final
 
+import msgspec
 from starlette.requests import Request
 
-from kavka.audit.log import audit_console_user
+from kavka.audit.log import Change, audit_console_user
 from kavka.management.forwarding import ANONYMOUS
 from kavka.management.http.routes import Route, address_of
 from kavka.management.problems import Problem
@@ -22,6 +24,8 @@ from kavka.protocol.errors import ErrorCode
 
 _READ_ONLY_POSTS: Final = (":plan", ":progress")
 """Path suffixes of read-only routes that use POST only because they need a body."""
+_TOKEN_SECRET: Final = re.compile(r"(?<=/tokens/)kavka_.*")
+"""An API token that was given in place of its ID."""
 _BY_STATUS: Final = {
     401: ErrorCode.SASL_AUTHENTICATION_FAILED,
     404: ErrorCode.RESOURCE_NOT_FOUND,
@@ -41,7 +45,8 @@ class RequestAudit:
         self.user = ANONYMOUS
         self.address = address_of(request)
         self.action = "Console"
-        self.resource = f"{request.method} {request.url.path}"
+        self.resource = f"{request.method} {_TOKEN_SECRET.sub('(secret)', request.url.path)}"
+        self.change: Change = {}
         self.is_dry_run = False
         self.done = False  # stays false if a page only asked for confirmation
         self.problem: Problem | None = None
@@ -49,12 +54,12 @@ class RequestAudit:
             set()
         )  # outcomes already logged: True for success, False for failure
 
-    def write(self, action: str, resource: str, code: ErrorCode) -> None:
+    def write(self, action: str, resource: str, code: ErrorCode, change: Change) -> None:
         """Write an audit entry for this request."""
         self.logged.add(code is ErrorCode.NONE)
         if self.is_dry_run:
-            action = "DryRun"
-        audit_console_user(self.user, self.address, action, resource, code)
+            action, change = "DryRun", {}
+        audit_console_user(self.user, self.address, action, resource, code, change)
 
 
 _current: Final[ContextVar[RequestAudit]] = ContextVar("record")
@@ -74,7 +79,7 @@ def audited(audit: RequestAudit, route: Route) -> Iterator[None]:
         _current.reset(token)
         succeeded = audit.problem is None
         if modifies and (audit.done or not succeeded) and succeeded not in audit.logged:
-            audit.write(audit.action, audit.resource, code_of(audit.problem))
+            audit.write(audit.action, audit.resource, code_of(audit.problem), audit.change)
 
 
 def code_of(problem: Problem | None) -> ErrorCode:
@@ -85,25 +90,34 @@ def code_of(problem: Problem | None) -> ErrorCode:
     return ErrorCode.__members__.get(problem.code, fallback)
 
 
-def set_action(action: str, resource: str) -> None:
-    """Set the action and resource that the current request's audit entry will name.
+def set_action(action: str, resource: str, **change: str) -> None:
+    """Set the action, resource and change that the current request's audit entry will name.
 
     Call this before attempting the action, so that the entry is also correct if the action fails.
     """
     audit = _current.get()
     if not audit.is_dry_run:  # the entry of a dry run keeps the method and path
-        audit.action, audit.resource = action, resource
+        audit.action, audit.resource, audit.change = action, resource, change
 
 
-def log(action: str, resource: str, code: ErrorCode = ErrorCode.NONE) -> None:
+def log(action: str, resource: str, code: ErrorCode = ErrorCode.NONE, /, **change: str) -> None:
     """Write an audit entry for the current request immediately."""
-    _current.get().write(action, resource, code)
+    _current.get().write(action, resource, code, change)
+
+
+def change_of[T: msgspec.Struct](before: T | None, after: T) -> Change:
+    """Say that an entry was created, or name the fields in which it was changed."""
+    if before is None:
+        return {"change": "created"}
+    old, new = msgspec.structs.asdict(before), msgspec.structs.asdict(after)
+    changed = [name for name, value in new.items() if value != old[name]]
+    return {"change": "changed", "settings": ",".join(changed)}
 
 
 def log_denied(code: ErrorCode) -> None:
     """Write an audit entry for a denied request, even a read-only one."""
     audit = _current.get()
-    audit.write(audit.action, audit.resource, code)
+    audit.write(audit.action, audit.resource, code, {})
 
 
 def log_login(name: str) -> None:

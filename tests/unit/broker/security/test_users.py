@@ -52,7 +52,7 @@ def with_store(
 
 async def altered(configs: OverrideStore, *changes: CredentialChange) -> dict[str, int]:
     results = await user_admin.alter(configs, changes)
-    return {user: 0 if error is None else int(error.code) for user, error in results.items()}
+    return {user: 0 if isinstance(e, str) else int(e.code) for user, e in results.items()}
 
 
 async def described(configs: OverrideStore, *users: str) -> dict[str, object]:
@@ -155,7 +155,7 @@ def test_invalid_changes_are_rejected(
         error = results[change.user]
         assert error is not None and error.code is code
         assert error.message is not None and message in error.message
-        assert results["other"] is None
+        assert results["other"] == "created"
         assert await described(configs) == {"other": {SHA_256: 4096}}
 
     with_store(tmp_path, scenario)
