@@ -21,7 +21,7 @@ DESCRIBES = {
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    settings = {**secured.settings([*DESCRIBES, "viewer"]), **ANYWHERE}
+    settings = {**secured.settings([*DESCRIBES, "viewer", "writer"]), **ANYWHERE}
     settings["super.users"] += ";User:ANONYMOUS"
     with running_broker(tmp_path_factory.mktemp("visible") / "data", settings) as running:
         fill(running, "mine", 5)
@@ -180,3 +180,27 @@ def test_no_link_leads_to_a_refusal(broker, admin, user, path):
     links = set(re.findall(r'<a [^>]*href="(/[^"#]*)', browser.get(path).text))
     slow = {"/brokers/1/diagnosis"} if user == "viewer" else set()
     assert [e for e in links - slow if browser.get(html.unescape(e)).status == 403] == []
+
+
+@pytest.mark.parametrize("user", ["ann", "viewer", secured.ADMIN])
+@pytest.mark.parametrize(
+    ("path", "tabs"),
+    [
+        ("/topics/mine", {"/messages": [], "/messages:new": [], "/settings": ["viewer"]}),
+        ("/consumers/own", {"/settings": ["viewer"]}),
+    ],
+)
+def test_a_topic_or_group_has_only_the_tabs_that_work(broker, admin, user, path, tabs):
+    text = log_in(broker, user).get(path).text
+    shown = {tab for tab in tabs if f'href="{path}{tab}' in text}
+    assert shown == {tab for tab, users in tabs.items() if user in (*users, secured.ADMIN)}
+
+
+def test_a_user_who_may_only_write_is_told_that_the_message_was_sent(broker, admin):
+    fill(broker, "inbox", 0)
+    acl = {"resource": "TOPIC", "name": "inbox", "principal": "User:writer", "operation": "WRITE"}
+    admin.send("POST", f"{API}/acls", {"acls": [acl]})
+    writer = log_in(broker, "writer")
+    assert 'href="/topics/inbox/messages:new"' in writer.get("/topics/inbox").text
+    sent = submit(writer, "/topics/inbox/messages:new", "/topics/inbox/messages", value="hello")
+    assert sent.status == 200 and "Message sent." in sent.text

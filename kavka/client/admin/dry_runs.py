@@ -35,6 +35,10 @@ def _allows(authorized: int, operation: str) -> bool:
     return authorized < 0 or bool(authorized >> OPERATIONS.index(operation) & 1)
 
 
+def _refused(authorized: int) -> set[str]:
+    return {each for each in OPERATIONS if not _allows(authorized, each)}
+
+
 async def require_cluster_alter(cluster: ClusterClient) -> None:
     """Raise KafkaError unless the caller has ALTER on the cluster."""
     if "ALTER" not in await cluster_operations(cluster):
@@ -56,17 +60,27 @@ async def delete_topics(
     return errors | await internal_topic_errors(cluster, names, Action.DELETE)
 
 
+async def refused_on_topic(cluster: ClusterClient, name: str) -> set[str]:
+    """Return the operations that the caller is known not to be allowed on a topic."""
+    [topic] = (await _with_operations(cluster, [name])).topics
+    return _refused(topic.topic_authorized_operations)
+
+
+async def _with_operations(cluster: ClusterClient, names: Iterable[str]) -> MetadataResponse:
+    request = MetadataRequest(
+        topics=[MetadataRequestTopic(name=name) for name in names],
+        allow_auto_topic_creation=False,
+        include_topic_authorized_operations=True,
+    )
+    return await cluster.send(request, MetadataResponse)
+
+
 async def _topic_errors(
     cluster: ClusterClient, names: Iterable[str], operation: str | None
 ) -> dict[str, KafkaError | None]:
     """Return an error for each topic that is missing or does not allow ``operation``."""
     errors: dict[str, KafkaError | None] = dict.fromkeys(names)
-    request = MetadataRequest(
-        topics=[MetadataRequestTopic(name=name) for name in errors],
-        allow_auto_topic_creation=False,
-        include_topic_authorized_operations=True,
-    )
-    for topic in (await cluster.send(request, MetadataResponse)).topics:
+    for topic in (await _with_operations(cluster, errors)).topics:
         code = topic.error_code
         if code == ErrorCode.INVALID_TOPIC_EXCEPTION:
             code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -107,6 +121,11 @@ async def _deletable_group(cluster: ClusterClient, name: str) -> Group:
     if not _allows(await _group_operations(cluster, group), "DELETE"):
         raise error_for_code(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     return group
+
+
+async def refused_on_group(cluster: ClusterClient, group: Group) -> set[str]:
+    """Return the operations that the caller is known not to be allowed on a group."""
+    return _refused(await _group_operations(cluster, group))
 
 
 async def _group_operations(cluster: ClusterClient, group: Group) -> int:

@@ -45,6 +45,7 @@ from kavka.management.web.edits import deleted
 from kavka.management.web.forms import INT64_MAX, chosen_name, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
+from kavka.management.web.page_access import read_group_permissions
 from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import tr
 from kavka.wire_client import BrokerUnavailable
@@ -141,6 +142,7 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     dead_letter_topic = await _dead_letter_topic(call, found.group)
     sample = await call.sample()
     facts = facts_of(sample.reading)
+    await read_group_permissions(call, found.group)
     return page(
         call,
         "consumer",

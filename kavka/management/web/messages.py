@@ -30,6 +30,7 @@ from kavka.management.web.forms import integer
 from kavka.management.web.message_columns import Column, most_useful, parse_columns
 from kavka.management.web.message_display import detail_of, row_of
 from kavka.management.web.page import form_error, page, redirect
+from kavka.management.web.page_access import may_open
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.records.record import INT64_MAX
 from kavka.runtime.texts import tr
@@ -373,6 +374,8 @@ async def send(call: Call, topic: str) -> Response:
     except Exception as failure:
         return await _form_page(call, topic, fields, form_error(failure))
     path = f"/topics/{segment(topic)}/messages/{position.partition}/{position.offset}"
+    if not may_open(call, path):
+        path = f"/topics/{segment(topic)}/messages:new"
     return redirect(path, "sent")
 
 

@@ -8,10 +8,13 @@ import re
 from contextlib import suppress
 from typing import Final
 
+from kavka.client.admin.dry_runs import refused_on_group, refused_on_topic
+from kavka.client.admin.groups import Group
 from kavka.client.admin.roles import cluster_operations
 from kavka.management.forwarding import PAGE_PING_SECONDS
 from kavka.management.http.permissions import Role, includes_role
 from kavka.management.http.routes import Call
+from kavka.management.http.signature import segment
 from kavka.protocol.errors import KafkaError
 from kavka.wire_client import BrokerUnavailable
 
@@ -41,6 +44,12 @@ _OPERATIONS: Final = {
     r"/brokers/\d+/settings": "DESCRIBE_CONFIGS",
 }
 """The operation on the cluster that the pages at and below a path need."""
+_TAB_OPERATIONS: Final = {
+    "/messages(?!:new)": "READ",
+    "/messages:new": "WRITE",
+    "/settings": "DESCRIBE_CONFIGS",
+}
+"""The operation on a topic or group that the pages at and below each of its tabs need."""
 
 
 async def read_permissions(call: Call) -> None:
@@ -50,13 +59,30 @@ async def read_permissions(call: Call) -> None:
     with suppress(BrokerUnavailable, KafkaError, TimeoutError):
         async with asyncio.timeout(PAGE_PING_SECONDS):
             call.cluster_operations = await cluster_operations(call.cluster)
+            if (topic := call.path.get("topic")) is not None:
+                _hide_tabs(call, f"/topics/{topic}", await refused_on_topic(call.cluster, topic))
+
+
+async def read_group_permissions(call: Call, group: Group) -> None:
+    """Prepare :func:`may_open` for the tabs of a group."""
+    if call.cluster_operations is not None:
+        refused = await refused_on_group(call.cluster, group)
+        _hide_tabs(call, f"/consumers/{segment(group.name)}", refused)
+
+
+def _hide_tabs(call: Call, base: str, refused: set[str]) -> None:
+    call.request.state.hidden_tabs = [
+        re.escape(base) + tab for tab, operation in _TAB_OPERATIONS.items() if operation in refused
+    ]
 
 
 def may_open(call: Call, url: str) -> bool:
-    """Return whether the user's permissions on the cluster suffice for a page, or are unknown."""
+    """Return whether the user's permissions suffice for a page, or are unknown."""
     operations = call.cluster_operations
     if operations is None:
         return True
+    if any(_is_below(url, tab) for tab in getattr(call.request.state, "hidden_tabs", ())):
+        return False
     if call.app.has_external_registry and _is_below(url, "/schemas"):
         return includes_role(operations, "viewer")
     roles = [role for path, role in _ROLES.items() if _is_below(url, path)]
