@@ -101,7 +101,7 @@ async def change_instance(
 ) -> RetentionEffects:
     """Set the default retention time of all brokers of a running instance."""
     if not dry_run:
-        auditing.set_action("EditInstance", f"Instance:{instance}")
+        auditing.set_action("EditInstance", f"Instance:{instance}", settings="retention_ms")
     folder = await writable_folder(call, instance)
     if _is_own(folder):  # with the user's own permissions
         return await change_cluster(call, body, dry_run=dry_run)
