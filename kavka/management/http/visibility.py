@@ -7,11 +7,11 @@ cluster. The other figures of a broker describe its machine, and every user sees
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kavka.client.admin.statistics import available_groups
-from kavka.client.admin.topics import list_topics
+from kavka.client.admin.topics import metadata
 from kavka.management.forwarding import ANONYMOUS
 from kavka.management.http.permissions import has_role
 from kavka.management.metrics.names import (
@@ -79,6 +79,8 @@ class Visibility(NamedTuple):
         if self.topics is None or self.groups is None:
             return sample
         reading = self._filter_reading(sample.reading, self.topics, self.groups)
+        if reading == sample.reading:  # nothing is hidden
+            return sample
         values: Values = {
             name: {key: value for key, value in series.items() if self.allows(name, key)}
             for name, series in sample.values.items()
@@ -127,9 +129,9 @@ async def visibility(call: "Call") -> Visibility:
         return EVERYTHING
     reading = (await call.sample()).reading
     listed_topics, (listed_groups, lists_all_groups), describes_cluster = await asyncio.gather(
-        list_topics(call.cluster), available_groups(call.cluster), has_role(call, "viewer")
+        metadata(call.cluster), available_groups(call.cluster), has_role(call, "viewer")
     )
-    topics = frozenset(each.name for each in listed_topics)
+    topics = frozenset(each.name for each in listed_topics.topics if each.name is not None)
     groups = frozenset(each.name for each in listed_groups)
     hidden_topics = await _existing(call, reading.topics.keys() - topics)
     whole_groups = frozenset(
@@ -147,6 +149,17 @@ async def visibility(call: "Call") -> Visibility:
         whole_groups=whole_groups,
         lists_all_groups=lists_all_groups,
     )
+
+
+async def group_visibility(call: "Call", group: str, visible: Collection[str]) -> Visibility:
+    """Like :func:`visibility`, for the page of a group whose ``visible`` topics are known.
+
+    It lists the cluster's topics only if the group has others.
+    """
+    offsets = (await call.sample()).reading.groups.get(group, ())
+    if all(tp.topic in visible for tp in offsets):
+        return NO_SUMS._replace(whole_groups=frozenset([group]))
+    return await visibility(call)
 
 
 async def _existing(call: "Call", topics: set[str]) -> set[str]:

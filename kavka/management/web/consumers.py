@@ -37,7 +37,7 @@ from kavka.management.api.groups import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import segment
-from kavka.management.http.visibility import visibility
+from kavka.management.http.visibility import group_visibility, visibility
 from kavka.management.metrics.group_progress import consume_rate
 from kavka.management.metrics.health import facts_of
 from kavka.management.problems import Problem
@@ -146,7 +146,7 @@ async def _render(call: Call, group: str, error: str = "") -> Response:
     return page(
         call,
         "consumer",
-        allowed=await visibility(call),
+        allowed=await group_visibility(call, group, by_topic),
         name=group,
         group=found.group,
         damage=list(check_unread(found.partitions, facts.topics, facts.reports)),
