@@ -9,8 +9,8 @@
     <maven.compiler.release>25</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <junit.version>6.1.3</junit.version>
-    <spring.version>7.1.0</spring.version>
-    <spring-boot.version>4.2.0</spring-boot.version>
+    <spring.version>7.1.1</spring.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
   </properties>
   <dependencies>
     <!-- The user's project supplies these, so the jar adds nothing to its class path. -->
