@@ -12,6 +12,7 @@ from kavka.protocol.messages.k02_list_offsets import EARLIEST
 from kavka.testing.messages.targets import ClientRequest, Target
 
 _ENTRIES_MAX: Final = 10_000
+_STREAMS_CLIENT: Final = "-StreamThread-"  # in each client id of Kafka Streams
 
 _Reader = tuple[str, str | None, int | None]  # a client id, a topic and a partition
 
@@ -31,11 +32,20 @@ class StartingPoints:
             if request.api == "OffsetCommit":
                 for each in request.targets:
                     self._note((request.client_id, each.topic, each.partition), False)
-            elif request.api == "OffsetFetch":  # a new assignment, perhaps of another consumer
-                for each in request.targets:
-                    self._starts_at_end.pop((request.client_id, each.topic, each.partition), None)
+            elif request.api == "OffsetFetch":
+                self._on_offset_fetch(request)
             elif request.is_supported:
                 self._on_list_offsets(request)
+
+    def _on_offset_fetch(self, request: ClientRequest) -> None:
+        """Forget a client's starting points, since another consumer may now have its id.
+
+        A thread of Kafka Streams has an id of its own. It fetches its offsets again once it has
+        started, and then looks up the ends for its lag.
+        """
+        if _STREAMS_CLIENT not in request.client_id:
+            for each in request.targets:
+                self._starts_at_end.pop((request.client_id, each.topic, each.partition), None)
 
     def _on_list_offsets(self, request: ClientRequest) -> None:
         for topic in request.body.topics:
