@@ -194,6 +194,7 @@ class ChaosRun:
                 gave_up=self._rebalances.gave_up(),
                 tried=self._reach.tried() + self._partitions.tried(),
                 missed=[each.subject for each in misses],
+                is_idle=all(each.is_idle for each in misses),
                 can_be_aimed=can_aim_at_registry or any(map(self._can_be_aimed, misses)),
                 subjects=self._occasions.subjects(),
             )

@@ -44,6 +44,7 @@ class Miss(NamedTuple):
     event: Event
     subject: str
     advice: str
+    is_idle: bool = False  # the consumer never got a record
 
 
 class Reach:
@@ -160,7 +161,7 @@ class Reach:
         A consumer that never got a record is no part of the test, unless no other client is.
         """
         misses = list(self._all_misses())
-        relevant = [each for each in misses if each.subject in self.records]
+        relevant = [each for each in misses if not each.is_idle]
         return relevant if relevant or self.tried() else misses
 
     def _all_misses(self) -> Iterator[Miss]:
@@ -174,7 +175,7 @@ class Reach:
                 advice[name, event] = at_commit if event in AT_COMMIT else _NO_WORK
         for (name, event), text in (advice | self._obstacles).items():
             if not self._met.get(name, {}).get(event):
-                yield Miss(event, name, text)
+                yield Miss(event, name, text, is_idle=name not in self.records)
 
     def _on_commit(self, name: str, offsets: dict[Target, int]) -> None:
         for event, earlier in self._open.get(name, {}).items():

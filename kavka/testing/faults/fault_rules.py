@@ -94,6 +94,7 @@ class ChaosOutcome(NamedTuple):
     gave_up: str = ""  # describes a consumer that stopped waiting for records that were held back
     tried: Sequence[str] = ()  # names the clients that had work after an event
     missed: Sequence[str] = ()  # names the consumers and topics that ``untried`` is about
+    is_idle: bool = False  # they are all consumers that never got a record
     can_be_aimed: bool = False  # a run that holds records back could try what is untried
     subjects: int = 0  # the most topics, groups or producers at which one event had an occasion
     undecoded: str = ""  # describes the records that met an outage of the schema registry

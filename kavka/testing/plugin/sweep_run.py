@@ -23,7 +23,7 @@ from kavka.testing.plugin import hooks, sweep_brokers, verdicts
 from kavka.testing.plugin.sweep_chaos import RunChaos
 from kavka.testing.plugin.sweep_children import Children
 from kavka.testing.plugin.sweep_process import JOB_FILE, RESULT_FILE, Job, Result
-from kavka.testing.sweep.attempts import AIMED, UNDISTURBED, Coverage, Run
+from kavka.testing.sweep.attempts import AIMED, UNDISTURBED, Coverage, Run, advice_on_untried
 from kavka.testing.sweep.supervisor import EXIT_SECONDS
 
 _STDERR: Final = 2
@@ -186,7 +186,7 @@ class _Run:
             seconds=seconds,
             has_thread_errors=bool(self._thread_errors),
             logged_errors=self._log.lines,
-            untried={event: text for each in outcomes for event, text in each.untried.items()},
+            untried=advice_on_untried(outcomes),
             gave_up=outcome.gave_up,
             exits=self._exits,
             has_broker=self._chaos.has_broker(),

@@ -52,9 +52,21 @@ class Coverage(NamedTuple):
         outcomes = list(outcomes)
         return cls(
             [name for each in outcomes for name in each.tried],
-            [name for each in outcomes for name in each.missed],
+            [name for each in _with_misses(outcomes) for name in each.missed],
             any(each.can_be_aimed for each in outcomes),
         )
+
+
+def advice_on_untried(outcomes: Sequence[ChaosOutcome]) -> dict[str, str]:
+    """Combine the advice on the events that have missed a client, like :meth:`Coverage.of`."""
+    return {event: text for each in _with_misses(outcomes) for event, text in each.untried.items()}
+
+
+def _with_misses(outcomes: Sequence[ChaosOutcome]) -> Sequence[ChaosOutcome]:
+    """Return the outcomes whose misses count. Idle consumers count only if no client had work."""
+    relevant = [each for each in outcomes if each.missed and not each.is_idle]
+    is_tried = any(each.tried for each in outcomes)
+    return relevant if relevant or is_tried else outcomes
 
 
 class Attempt(NamedTuple):

@@ -52,11 +52,6 @@ class Result(NamedTuple):
         """The number of topics or groups that can have had an event in turn."""
         return sum(each.subjects for each in self.outcomes)
 
-    @property
-    def untried(self) -> Mapping[str, str]:
-        """The advice on each event that has missed a client between any two resets."""
-        return {event: text for each in self.outcomes for event, text in each.untried.items()}
-
 
 class Conditions(NamedTuple):
     """The chaos of one run, and what ends the run early."""

@@ -10,7 +10,14 @@ from pathlib import Path
 from typing import Final
 
 from kavka.testing.chaos.plan import Event, Selection
-from kavka.testing.sweep.attempts import PLAIN, UNDISTURBED, Attempt, Coverage, Run
+from kavka.testing.sweep.attempts import (
+    PLAIN,
+    UNDISTURBED,
+    Attempt,
+    Coverage,
+    Run,
+    advice_on_untried,
+)
 from kavka.testing.sweep.findings import Finding
 from kavka.testing.sweep.report import OptionNames, conclusion
 from kavka.testing.sweep.runs import Summary, Sweep
@@ -152,7 +159,7 @@ class Session:
             has_fired,
             self._repeat(f"--events={run.full_name}"),
             report,
-            result.untried,
+            advice_on_untried(result.outcomes),
             verdicts.impatience(run.name, result, failures.values()),
             Coverage.of(result.outcomes),
             is_unjudged=result.status != 0 and not failures,
