@@ -172,6 +172,8 @@ class EmbeddedBroker:
 
         self._loop = asyncio.get_running_loop()
         self._stop = asyncio.Event()
+        if self._thread is None:  # stop() came before there was a loop to tell
+            return
         server = Server(config, world=world)
         await server.start()
         self._parts = server.broker

@@ -298,3 +298,23 @@ def test_a_standalone_broker_clears_the_data_loss_marker_at_startup(tmp_path: Pa
     with EmbeddedBroker(data_dir=str(tmp_path)):
         pass
     assert (tmp_path / ".kavka_boot").read_bytes() != b"lost"
+
+
+def test_a_start_that_times_out_before_the_thread_has_a_loop_ends(monkeypatch) -> None:
+    is_stopping = threading.Event()
+    run, join = EmbeddedBroker._run, threading.Thread.join
+
+    def run_late(broker, config):
+        is_stopping.wait()
+        run(broker, config)
+
+    def join_or_fail(thread, timeout=30):
+        is_stopping.set()
+        join(thread, timeout)
+        assert not thread.is_alive()
+
+    monkeypatch.setattr("kavka.broker.embed.START_SECONDS", 0)
+    monkeypatch.setattr(EmbeddedBroker, "_run", run_late)
+    monkeypatch.setattr(threading.Thread, "join", join_or_fail)
+    with pytest.raises(TimeoutError):
+        EmbeddedBroker().start()
