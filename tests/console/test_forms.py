@@ -11,7 +11,7 @@ from tests.console.conftest import ANYWHERE
 from tests.support.broker_process import free_port, running_broker, wait_for
 from tests.support.browser import Browser
 from tests.support.console_api import API, ended
-from tests.support.console_forms import open_form
+from tests.support.console_forms import form_in, open_form
 from tests.support.console_pages import submit
 
 CHANGED = "changed after the page was loaded"
@@ -184,6 +184,29 @@ def test_a_reset_does_not_recreate_its_group(browser):
     api(browser, "DELETE", "/groups/gone")
     assert DELETED in form.submit(do="reset", how="latest", topic=NAME)
     assert "gone" not in [each["name"] for each in api(browser, "GET", "/groups")["items"]]
+
+
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [("/topics", {"topic": "reborn", "do": "delete"}), ("/topics/reborn/purge", {})],
+)
+def test_a_confirmation_spares_a_new_topic_of_the_same_name(browser, path, fields):
+    def create():
+        api(browser, "POST", "/topics", {"topics": [{"name": "reborn", "partitions": 1}]})
+        api(browser, "POST", "/topics/reborn/records", {"value": "kept"})
+
+    def confirmation():
+        return form_in(browser, path, submit(browser, "/topics", path, **fields).text)
+
+    create()
+    stale = confirmation()
+    api(browser, "DELETE", "/topics/reborn")
+    create()
+    assert "Topic reborn was created again" in stale.submit()
+    assert "kept" in browser.get("/topics/reborn/messages/0/0").text
+    confirmation().submit()
+    assert "kept" not in browser.get("/topics/reborn/messages/0/0").text
+    browser.request("DELETE", f"{API}/topics/reborn")
 
 
 def test_a_finished_reassignment_is_not_reported_as_cancelled(browser):

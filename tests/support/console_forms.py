@@ -84,8 +84,13 @@ def open_form(browser: Browser, path: str, dialog: str = "", **row: str) -> Form
 
     With ``row``, open the dialog whose button fills in these values.
     """
+    return form_in(browser, path, browser.get(path).text, dialog, **row)
+
+
+def form_in(browser: Browser, path: str, html: str, dialog: str = "", **row: str) -> Form:
+    """Return a form of a page that is already loaded, such as a confirmation."""
     parser = _Parser(browser, path)
-    parser.feed(browser.get(path).text)
+    parser.feed(html)
     fill = {}
     if row:
         dialog, fill = next(

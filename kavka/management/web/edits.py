@@ -57,7 +57,7 @@ def merge(
     Raises Problem if another user has given one of the changed fields a different value meanwhile.
     Each of ``together`` names fields that count as one, such as a number and its unit.
     """
-    shown = _shown(fields) or current
+    shown = shown_values(fields) or current
     merged = {**fields, **current}
     for name in current:
         group = [each for each in _group_of(name, together) if each in current]
@@ -85,7 +85,8 @@ def deleted() -> Problem:
     return Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, message)
 
 
-def _shown(fields: Mapping[str, str]) -> dict[str, str]:
+def shown_values(fields: Mapping[str, str]) -> dict[str, str]:
+    """Return the values that a submitted form showed."""
     return msgspec.json.decode(fields.get(SHOWN) or "{}", type=dict[str, str])
 
 

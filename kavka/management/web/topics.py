@@ -1,6 +1,7 @@
 """Topic pages: the list with its bulk actions, and each topic's partitions and consumers."""
 
 import asyncio
+import json
 import secrets
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
@@ -34,11 +35,13 @@ from kavka.management.http.visibility import visibility
 from kavka.management.metrics.health import damage_of
 from kavka.management.metrics.sampler import Sample
 from kavka.management.problems import Problem
+from kavka.management.web.edits import SHOWN, shown_values
 from kavka.management.web.forms import INT64_MAX, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import form_error, page, redirect
 from kavka.management.web.remarks import uneven_leaders
 from kavka.management.web.settings import CLEANUP_POLICIES
+from kavka.protocol.errors import ErrorCode
 from kavka.protocol.messages.k02_list_offsets import EARLIEST, LATEST
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.texts import tr
@@ -112,6 +115,10 @@ async def submit_list(call: Call) -> Response:
         case "delete":
             return await _confirm_deletion(call, names)
         case "deleted":
+            try:
+                await _require_same_topics(call, names)
+            except Exception as failure:
+                return await _render_list(call, error=form_error(failure))
             results = await delete_several(call, TopicDeletion(names))
         case _:
             try:
@@ -136,11 +143,31 @@ def _number(fields: dict[str, list[str]], name: str) -> int | None:
 
 async def _confirm_deletion(call: Call, names: list[str]) -> Response:
     """Show the deletion confirmation, with each topic's consumer groups and produce rate."""
+    shown = json.dumps(await _topic_ids(call, names))
     polled = await call.app.metrics.sampler.poll()
     sample = (await visibility(call)).filter(polled)
     readers = await _readers(call, sample, names)
     rates = sample.values.get("topic_messages_in_rate", {})
-    return page(call, "topics_delete", names=names, readers=readers, rates=rates)
+    return page(call, "topics_delete", names=names, readers=readers, rates=rates, shown=shown)
+
+
+async def _topic_ids(call: Call, names: list[str]) -> dict[str, str]:
+    """Return each topic's ID, which is empty if the topic does not exist."""
+    described = await describe_topics(call.cluster, names)
+    return {n: (each.id or "") if isinstance(each, Topic) else "" for n, each in described.items()}
+
+
+async def _require_same_topics(call: Call, names: list[str]) -> None:
+    """Raise Problem if a name now belongs to another topic than its confirmation page showed."""
+    shown = shown_values(await call.form())
+    for name, current in (await _topic_ids(call, names)).items():
+        if current and shown.get(name, current) != current:
+            message = tr(
+                "Topic %(name)s was created again after the page was loaded, so nothing was "
+                "deleted",
+                name=name,
+            )
+            raise Problem(409, ErrorCode.INCONSISTENT_TOPIC_ID.name, message)
 
 
 @get("/topics:create")
@@ -231,13 +258,15 @@ async def purge_topic(call: Call, topic: str) -> Response:
     confirmed = "sure" in fields
     try:
         query = _purge_query(fields)
+        await _require_same_topics(call, [topic])
         result = await purge(call, topic, query, dry_run=not confirmed)
     except Exception as failure:
         return await _render(call, topic, form_error(failure))
     if not confirmed:
         unread = await _unread(call, topic, result)
+        given = fields | {SHOWN: json.dumps(await _topic_ids(call, [topic]))}
         return page(
-            call, "topic_purge", topic=topic, query=query, plan=result, unread=unread, given=fields
+            call, "topic_purge", topic=topic, query=query, plan=result, unread=unread, given=given
         )
     failed = [each for each in result.partitions if each.error is not None]
     if failed and failed[0].error is not None:
