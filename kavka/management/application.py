@@ -249,7 +249,18 @@ async def _submit_once(
     """Run a form's handler, unless the request is a repeat. Also return whether it is one."""
     # Logging in or out changes the session between the two clicks.
     key = await fingerprint(call.request, call.session if route.needs_login else "")
-    return await call.app.submissions.once(key, submit, lambda: audit.problem is not None)
+    own: Response | None = None
+
+    async def submit_and_share() -> Response:
+        nonlocal own
+        response: Response = await submit()
+        own = response
+        return call.response_to_repeats or response
+
+    shared, is_repeat = await call.app.submissions.once(
+        key, submit_and_share, lambda: audit.problem is not None
+    )
+    return own or shared, is_repeat
 
 
 async def _authenticate(app: AppState, request: Request, *, needs_login: bool) -> Call | None:

@@ -231,10 +231,11 @@ def test_a_repeated_submission_gets_the_first_ones_response(browser):
     assert len(places) == 3
 
 
-def test_a_repeated_token_shows_the_same_secret(browser):
+def test_a_repeat_does_not_show_a_tokens_secret_again(browser):
     form = open_form(browser, "/access/tokens", "create")
-    first, second = (re.findall(r"Bearer [\w-]+", form.submit(label="ci")) for _ in range(2))
-    assert first == second != []
+    secret = re.search(r"Bearer ([\w-]+)", form.submit(label="ci"))[1]
+    repeated = form.submit(label="ci")
+    assert secret not in repeated and "The token was already created" in repeated
     assert len(api(browser, "GET", "/tokens")["tokens"]) == 1
 
 

@@ -34,6 +34,7 @@ from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from starlette.requests import Request
+    from starlette.responses import Response
 
     from kavka.client.connection import ClusterClient
     from kavka.management.forwarding import ConsoleUser
@@ -58,6 +59,7 @@ class Call:
         "is_page",
         "lacks_zookeeper",
         "optional_user",
+        "response_to_repeats",
         "session",
         "unresponsive",
     )
@@ -74,6 +76,7 @@ class Call:
         self.cluster_operations: list[str] | None = None  # of a page's user, if known
         self.unresponsive: set[int] = set()  # brokers that the response omits
         self.lacks_zookeeper = False  # true if the response shows cached data
+        self.response_to_repeats: Response | None = None  # of a form whose response has a secret
         self._cluster: ClusterClient | None = None
         self._sample: Sample | None = None
 

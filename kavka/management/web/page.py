@@ -47,6 +47,9 @@ NOTES: Final = {
     "role-kept": tr(
         "The password was removed. The role was kept, so that nothing opens to everyone."
     ),
+    "token-shown": tr(
+        "The token was already created. If you did not copy it, revoke it and create another."
+    ),
     "task": tr("Submitted. Long-running work continues as a task."),
     "changed": tr("Changes saved."),
     "unchanged": tr("There were no changes to save."),

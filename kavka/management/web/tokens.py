@@ -41,4 +41,5 @@ async def submit(call: Call) -> Response:
         created = await create(call, converted(inputs, NewToken))
     except Exception as failure:
         return await _render(call, form_error(failure))
+    call.response_to_repeats = redirect(_PATH, "token-shown")
     return await _render(call, secret=created.token)
