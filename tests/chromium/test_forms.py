@@ -135,7 +135,8 @@ def test_a_new_user_does_not_inherit_a_removed_admins_role(user):
     user.press("Remove user")
     user.press("Save user", user="bob", password=PASSWORD)
     expect(page.get_by_text("The name bob already has ACLs")).to_be_visible()
-    user.press("Add user")
+    assert PASSWORD not in page.content()
+    user.press("Add user", password=PASSWORD)
     expect(page.get_by_role("row").filter(has_text="bob")).to_contain_text("no role")
 
 

@@ -63,7 +63,8 @@ def test_removal_revokes_the_role_and_lists_the_other_acls(admin):
     assert "TOPIC orders User:bob READ ALLOW" in asked and "TOPIC * User:bob READ DENY" in asked
     act(admin, "delete-user", "bob", sure="yes")
     assert sorted(each["name"] for each in acls(admin, "bob")) == ["*", "orders"]
-    assert "The name bob already has ACLs" in act(admin, "add-user", "bob")
+    asked = act(admin, "add-user", "bob")
+    assert "The name bob already has ACLs" in asked and PASSWORD not in asked
     assert "bob" not in users(admin)
     act(admin, "add-user", "bob", sure="yes")
     assert "bob" in users(admin)

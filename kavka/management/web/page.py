@@ -139,7 +139,8 @@ async def confirmation_page(
     """Return a page that asks the user to confirm a destructive action.
 
     The page submits the same form again with the additional field ``sure``. If the request already
-    has that field, the user has confirmed, and this function returns None.
+    has that field, the user has confirmed, and this function returns None. The page does not
+    contain the form's password, but asks for it again.
     """
     fields = await call.fields()
     if "sure" in fields:
