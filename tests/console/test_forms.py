@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from kavka.config.limits import CONSOLE_BODY_BYTES_MAX
 from tests.console.all_pages import NAME, create_samples
 from tests.console.conftest import ANYWHERE
 from tests.support.broker_process import free_port, running_broker, wait_for
@@ -285,6 +286,14 @@ EMAIL = {"name": "n", "kind": "mail", "server": "a:25", "sender": "a@b", "recipi
 )
 def test_an_error_names_its_field_in_plain_words(browser, form, fields, expected):
     assert expected in open_form(browser, *form).submit(**fields)
+
+
+def test_too_large_a_form_gets_a_page(browser):
+    size = str(CONSOLE_BODY_BYTES_MAX + 1)
+    page = browser.request("POST", "/topics:transfer", content_length=size)
+    assert page.status == 413 and "<h1>Request failed</h1>" in page.text
+    refused = browser.request("POST", f"{API}/topics:import", content_length=size)
+    assert refused.json["error"]["code"] == "CONTENT_TOO_LARGE"
 
 
 def test_an_error_is_translated(browser):

@@ -158,13 +158,16 @@ def _headers(scope: "Scope") -> dict[bytes, bytes]:
 
 
 def _bounded(receive: "Receive", content_length: bytes | None) -> "Receive":
-    """Wrap ``receive`` so that it raises Problem if the body exceeds the size limit."""
-    if content_length is not None and int(content_length) > CONSOLE_BODY_BYTES_MAX:
-        raise _too_large()
+    """Wrap ``receive`` so that it raises Problem if the body exceeds the size limit.
+
+    The application gets the error when it reads the body, and so can show it on a page.
+    """
     size = 0
 
     async def bounded() -> "Message":
         nonlocal size
+        if content_length is not None and int(content_length) > CONSOLE_BODY_BYTES_MAX:
+            raise _too_large()
         message = await receive()
         size += len(message.get("body", b""))
         if size > CONSOLE_BODY_BYTES_MAX:

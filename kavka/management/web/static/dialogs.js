@@ -70,7 +70,7 @@
     }
     kavka.renewTokens(form);
     if (response.headers.get("content-type") === "application/json") {
-      showError(form, (await response.json()).error.message); // such as for too large an upload
+      showError(form, (await response.json()).error.message); // such as for a host that is not allowed
       return;
     }
     const page = kavka.parse(await response.text());
