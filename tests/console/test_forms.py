@@ -221,7 +221,9 @@ def test_a_finished_reassignment_is_not_reported_as_cancelled(browser):
 
 def test_a_repeated_submission_gets_the_first_ones_response(browser):
     def sent_at(form, value="twice"):
-        return form.send(value=value).headers["location"]
+        response = form.send(value=value)
+        assert response.status == 303, response.text  # after a failure, a repeat runs again
+        return response.headers["location"]
 
     page = f"/topics/{NAME}/messages:new"
     form = open_form(browser, page)
