@@ -68,7 +68,7 @@ def test_the_live_tail_filters_and_pauses(broker: BrokerProcess, page: Page) -> 
     page.get_by_label("Filter", exact=True).fill("n > 10")
     with page.expect_navigation():
         page.get_by_role("button", name="Apply").click()
-    expect(page.get_by_text("Messages appear here")).to_be_visible()
+    expect(page.get_by_text("Messages appear here as")).to_be_visible()
     values = page.locator(".messages td.value")
     produce(1, 11)
     expect(values).to_have_text(['{"n": 11}'])

@@ -142,7 +142,7 @@ def test_hostile_names_and_values_are_escaped(alice, open_session, client) -> No
     )
     watcher = open_session(script=True)
     watcher.page.goto("/topics/odd/messages:follow")
-    watcher.page.get_by_text("Messages appear here").wait_for()
+    watcher.page.get_by_text("Messages appear here as").wait_for()
     producer = Producer({**client, "message.max.bytes": 11 << 20})
     for text in HOSTILE:
         producer.produce("odd", text, text, headers={text: text})
