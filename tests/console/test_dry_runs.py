@@ -36,7 +36,7 @@ WITHOUT_DRY_RUN = {
 }
 """Routes that neither delete nor overwrite. All others must support dry runs."""
 READABLE_STATE = (
-    "session", "users", "acls", "quotas", "tokens", "alarm-rules", "channels", "listeners",
+    "session", "users", "acls", "quotas", "tokens", "alarm-rules", "listeners",
     "heartbeat",
     "topics:export", "topics/a/records", "brokers/1/configs", "groups/g/configs",
     "groups/g/lag", "groups/g",
@@ -84,6 +84,7 @@ def test_no_route_changes_anything_in_a_dry_run(own_broker: TlsBroker) -> None:
         hanging = get("transactions:hanging?topic=stuck").json["transactions"]
         return {
             **{path: get(path).text for path in READABLE_STATE},
+            "channels": get("channels").json["channels"],  # any alarm changes their last results
             "tasks": [each["id"] for each in get("tasks").json["items"]],
             "open": get("transactions?states=Ongoing").json["total"],
             "hanging": len(hanging),
