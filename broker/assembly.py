@@ -93,7 +93,9 @@ class Assembly:
         store = await self._open_store(logs)
         cluster_id, node_id = await startup.identify(store, logs, known_id)
         metadata = MetadataCache(cluster_id)
+        # The rollback guard is not fenced, because it must write to a ZooKeeper with old numbers.
         monitor, rollback = self._watch_store(store, logs, cluster_id, node_id)
+        store = self._fence_store(store, node_id)
         listeners = self._listener_registration(network, tls, logs, store, metadata, node_id)
         override_store = OverrideStore(SessionRetryingStore(store), self.clock, monitor)
         topics = await read_topic_nodes(SessionRetryingStore(store))  # before their configs
@@ -244,6 +246,13 @@ class Assembly:
         guard = RollbackGuard(store, node_id, cluster_id, directories, open_store=reopen)
         self._teardown.push_async_callback(guard.close)
         return monitor, guard
+
+    def _fence_store(self, store: MetadataStore, node_id: int) -> MetadataStore:
+        if self.config.embedded:  # its store ends with its process
+            return store
+        from kavka.replication.membership.fenced_store import FencedStore
+
+        return FencedStore(store, node_id)
 
     def _listener_registration(
         self,
@@ -416,7 +425,9 @@ class Assembly:
     def _membership(self, broker: Broker, fence: FencingChannel, peers: "Peers") -> "Membership":
         from kavka.broker.cluster.membership import Membership
         from kavka.broker.requests.admin_fence import AdminFence
+        from kavka.replication.membership.fenced_store import FencedStore
 
+        assert isinstance(broker.store, FencedStore)
         admin_fence = AdminFence(broker.node_id, broker.store, self.clock)
         broker.dispatcher.admin_fence = admin_fence
         membership = Membership(

@@ -4,19 +4,18 @@ A broker id outlives its processes, and a new process can have fewer records tha
 earlier process must therefore never speak for it. It could do so through a fetch or a leader's ISR
 write that is still on its way, or because it only hung, and resumes after it was replaced.
 
-The start number is the version of the znode ``/kavka/starts/ID``. Three writes involve it, each in
-one transaction:
+The start number is the version of the znode ``/kavka/starts/ID``. Three rules involve it, each
+within one transaction:
 
 1. A starting process raises the number, unless the id is registered. Only then does it read the
    partitions' states, and leave the ISRs for which it may lack records (``unclean_start.py``).
-2. A process registers only if its number is still the latest. With rule 1, a registered broker
-   always has the latest number, and a replaced process never registers again.
+2. From then on, a process writes only if its number is still the latest (``fenced_store.py``).
+   Whatever an earlier process has written, its successor therefore reads. That includes the
+   registration, so a registered broker has the latest number, and a replaced one never returns.
 3. A follower's fetches carry its number, and a leader adds the follower to an ISR only if the
    number of that fetch is still the latest. ZooKeeper orders the ISR write and the next start.
    If the write comes first, the new process finds itself in the ISR, and leaves after a loss. If
    the start comes first, the write fails.
-
-The generations of the broker's disks are written with the same check (``disk_history.py``).
 
 The fetches of an ISR member also acknowledge records, which involves no write. A leader therefore
 rejects a fetch if ZooKeeper has shown it a higher number (``FollowerStarts``). That can take long,
@@ -39,6 +38,7 @@ from typing import Final
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.replication import znodes
 from kavka.replication.store.base import (
+    BadVersion,
     Check,
     Create,
     Delete,
@@ -66,14 +66,18 @@ async def next_start(store: MetadataStore, broker_id: int) -> int | None:
     # ZooKeeper has no other way to make a transaction depend on the absence of a znode.
     registration = znodes.broker_path(broker_id)
     require_unregistered = Create(registration), Delete(registration)
-    try:
-        *_, stat = await store.multi([*require_unregistered, SetData(path, b"")])
-    except MultiFailed as failure:
-        if isinstance(failure.error, NodeExists):
-            return None
-        raise failure.error from None
-    assert isinstance(stat, Stat)
-    return stat.version
+    while True:
+        # Without the version, the late write of a killed start would outdate its successor.
+        _, latest = await store.get(path)
+        try:
+            await store.multi([*require_unregistered, SetData(path, b"", latest.version)])
+        except MultiFailed as failure:
+            if isinstance(failure.error, NodeExists):
+                return None
+            if not isinstance(failure.error, BadVersion):
+                raise failure.error from None
+        else:
+            return latest.version + 1
 
 
 def require_latest(broker_id: int, start: int) -> Check:

@@ -2,6 +2,8 @@
 
 As with the real client, requests wait while the connection is down. Requests that were in flight
 when it broke are resent and may be applied twice. The server applies requests in arrival order.
+
+The requests that a process has sent take effect even after its death, until its session expires.
 """
 
 import asyncio
@@ -334,7 +336,7 @@ class SimStore:
 
     def _apply(self, request: _Request, connection: int) -> None:
         """Apply a request on the server."""
-        if connection != self._connection or not self.valid or self.loop.dead:
+        if connection != self._connection or not self.valid:
             return
         if self.broker_id in self._zookeeper.cut:
             self.loop.call_soon(self.drop)

@@ -101,7 +101,7 @@ def test_a_leader_that_has_not_noticed_its_eviction_learns_of_it_from_a_peer(
     start, monkeypatch
 ) -> None:
     cluster = start()
-    monkeypatch.setattr(cluster.nodes[1].process.broker.store, "_notify", lambda event: None)
+    monkeypatch.setattr(cluster.nodes[1].process.store, "_notify", lambda event: None)
     cluster.zookeeper.cut.add(1)
     bystander = max({2, 3} - {cluster.controller()})
     cluster.network.cut(1, 5 - bystander)

@@ -523,7 +523,7 @@ def test_a_broker_registers_again_through_a_lagging_server():
     cluster = with_records()
     messages = exit_on_fatal_error(cluster.nodes[2])
     lagging, epoch = cluster.nodes[2].process.store, epoch_of(cluster, 2)
-    lagging.on_write = lambda paths: znodes.start_path(2) in paths and lagging.stall()
+    lagging.on_write = lambda paths: znodes.broker_path(2) in paths and lagging.stall()
     expire(cluster)
     cluster.wait(lambda: lagging.waiting)
     pass_time(cluster, 5)
