@@ -12,6 +12,7 @@ from kavka.broker.fetch.sessions import FetchSessions
 from kavka.broker.fetch.waiting import WaitingFetches
 from kavka.broker.requests.apis import client_versions, features, has_topic_ids, served_versions
 from kavka.broker.requests.conversions import Conversions
+from kavka.broker.requests.sender_fence import SenderFence
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.dispatch import Dispatcher
 from kavka.broker.statistics.counters import ApiCounter
@@ -113,6 +114,7 @@ class Broker:
         "rng",
         "rollback",
         "scheduler",
+        "sender_fence",
         "share_partitions_if_used",
         "share_state_on_demand",
         "started_ms",
@@ -191,6 +193,7 @@ class Broker:
         self.missed_offsets: dict[tuple[str, int], int] = {}  # see fetch/response.py
         self.problems = StandingProblems(clock.monotonic)
         self.conversions = Conversions()
+        self.sender_fence = SenderFence()
         self.apis: defaultdict[int, ApiCounter] = defaultdict(ApiCounter)  # by API key
         self.api_versions_bodies: dict[int, bytes] = {}  # by version; see k18_api_versions
         self.background_tasks: set[asyncio.Task[None]] = set()  # see run_in_background()

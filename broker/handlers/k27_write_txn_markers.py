@@ -42,6 +42,7 @@ def handle(
 ) -> WriteTxnMarkersResponse | Pending:
     if not would_allow(broker, request, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME):
         require_cluster(broker, request, Operation.CLUSTER_ACTION)
+    broker.sender_fence.check(request, "markers")
     if not body.markers:
         return WriteTxnMarkersResponse()
     writer = broker.transactions.marker_writer

@@ -22,6 +22,7 @@ def serve(
 ) -> SlicedWork[Message | Pending]:
     """Run ``operation`` on each partition of the request, and respond when all have finished."""
     authorization.require_cluster(broker, request, authorization.Operation.CLUSTER_ACTION)
+    broker.sender_fence.check(request, "share state")
     if not body.group_id or not body.topics or not all(topic.partitions for topic in body.topics):
         return wire.build_response(operation, ())  # as in Kafka
     calls = {}

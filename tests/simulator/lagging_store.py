@@ -25,12 +25,16 @@ class LaggingStore(SimStore):
         return self._old_tree is not None
 
     def stall(self):
+        if self.is_stalled:
+            return
         self._old_tree = Tree(":memory:")
         self._old_tree._run("DELETE FROM node")
         for row in self._zookeeper.back_up().nodes:
             self._old_tree._run(f"INSERT INTO node VALUES ({','.join('?' * len(row))})", row)
 
     def catch_up(self):
+        if not self.is_stalled:
+            return
         self._old_tree.close()
         self._old_tree = None
         while self._events and self.valid:

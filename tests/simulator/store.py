@@ -83,7 +83,7 @@ class ZooKeeper:
                 store.last_heartbeat = self.world.now
                 continue
             store.last_unresponsive = self.world.now
-            if self.world.now - store.last_heartbeat > SESSION_TIMEOUT:
+            if self.world.now - store.last_heartbeat > (store.timeout or SESSION_TIMEOUT):
                 self.expire(session_id)
         self.loop.call_later(CHECK_INTERVAL, self._check)
 
@@ -230,6 +230,7 @@ class SimStore:
         self._world = zookeeper.world
         self.broker_id = broker_id
         self.loop = loop
+        self.timeout: float | None = None  # replaces SESSION_TIMEOUT
         self.last_heartbeat = 0.0
         self.last_unresponsive = 0.0  # when it was last seen paused or disconnected
         self.valid = True

@@ -15,6 +15,7 @@ from tests.simulator.cleaning import cleaning_in_steps
 from tests.simulator.damage import batches_in, last_gap_end, overwrite
 from tests.simulator.explorer.aims import Aims
 from tests.simulator.explorer.consumers import Consumer, Worker, share_group_of
+from tests.simulator.explorer.dead_process import DeadProcess
 from tests.simulator.explorer.faults import Faults
 from tests.simulator.explorer.features import ONE_HOST, SHAPES, THREE_HOSTS
 from tests.simulator.explorer.judge import Judge
@@ -155,6 +156,13 @@ class Run:
         write = partial(self._begin, "produce", topic, Random(rng.random()))
         return LateMessages(self.faults, topic, rng).play(write)
 
+    def restart_ahead_of_requests(self, topic: str, node: Node, rng: Random) -> bool:
+        def begin(action: str) -> None:
+            if ACTIONS[action].actor in {Producer, *self._actors}:
+                self._begin(action, topic, Random(rng.random()))
+
+        return node.is_ready and DeadProcess(self.faults, topic, node, begin, rng).play()
+
     def flip_bit(self, topic: str, node: Node, rng: Random) -> bool:
         def flip(segment: Segment) -> None:
             file = node.fs._find(segment.path)
@@ -268,6 +276,7 @@ ACTIONS = {
     "fail-disk": Action(Faults, Faults.fail_disk),
     "fail-syncs": Action(Faults, Faults.fail_syncs, 2),
     "late-messages": Action(Run, Run.return_behind_late_messages, 2, (THREE_HOSTS,)),
+    "dead-process": Action(Run, Run.restart_ahead_of_requests, 3, (THREE_HOSTS,)),
     "replace-disk": Action(Faults, Faults.replace_disk, 2, _CLUSTERS),
     "flip-bit": Action(Run, Run.flip_bit, 1, _CLUSTERS),
     "remove-segment": Action(Run, Run.remove_segment, 1, _CLUSTERS),

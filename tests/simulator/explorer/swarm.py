@@ -29,6 +29,7 @@ _THEMES = {
     "elections": {*_COMPACTION, features.THREE_HOSTS, "take-turns", "elect-unclean"},
     "moves": {features.THREE_HOSTS, "move", "cancel-move", "abandon-move"},
     "failovers": {features.THREE_HOSTS, "min-isr-2", "busy", "kill", "isolate", "late-messages"},
+    "restarts": {features.THREE_HOSTS, Transactor, "dead-process"},
     "transactions": {Transactor, OtherTransactor, Consumer, "small-fetches", "kill"},
     "syncs": {"synced", "busy", OtherProducer, "cut-power", "crash-later", "fail-syncs"},
     "queues": {Worker, "kill", "crash-later"},
