@@ -7,8 +7,10 @@ from pathlib import Path
 import pytest
 
 from kavka.broker.health.lost_records import LostRecords
+from kavka.broker.requests.sender_fence import SenderFence
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
+from kavka.replication.membership.fenced_store import FencedStore
 from kavka.replication.partitions.partition import Partition
 from kavka.storage.producers.state import ProducerState
 from tests.simulator.damage import segment_files
@@ -214,6 +216,20 @@ def test_the_model_notices_a_loss_that_is_put_back(loss, actions, promise):
     assert run(schedule).problem is None
     with put_back(loss):
         assert run(schedule).promise == promise
+
+
+@pytest.mark.parametrize(
+    ("fence", "topic", "victim"),
+    [((FencedStore, "set_start"), "a", "leader"), ((SenderFence, "check"), "b", "transactions")],
+    ids=["ISR write", "marker"],
+)
+def test_a_dead_process_does_harm_only_without_a_fence(fence, topic, victim, monkeypatch):
+    start = f"site three-hosts min-isr-2\ntopic {topic} 3\ncommit-transaction {topic} 1 0 1\n"
+    schedules = (Schedule.parse(f"{start}dead-process {topic} {victim} {n} 1") for n in range(60))
+    with monkeypatch.context() as unfenced:
+        unfenced.setattr(*fence, lambda *_: None)
+        harmful = next(each for each in schedules if run(each).problem)
+    assert run(harmful).problem is None
 
 
 @pytest.mark.parametrize("loss", LOSSES)

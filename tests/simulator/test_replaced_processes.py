@@ -435,6 +435,16 @@ def test_it_exits_if_its_number_was_deleted():
     assert_nothing_is_lost(cluster)
 
 
+def test_a_leader_whose_number_was_deleted_exits_at_its_next_write():
+    cluster = with_records()
+    messages = exit_on_fatal_error(cluster.nodes[1])
+    cluster.zookeeper.tree.delete(Delete(znodes.start_path(1)))
+    cluster.network.block(2, 1)
+    cluster.produce(b"unreplicated", acks=1)
+    cluster.wait(lambda: not cluster.nodes[1].is_up)
+    assert messages[0].startswith("The znode /kavka/starts/1 was deleted")
+
+
 def test_a_follower_whose_number_was_deleted_rejoins_the_isr_after_a_restart():
     cluster = with_records()
     cluster.zookeeper.tree.delete(Delete(znodes.start_path(2)))
