@@ -46,7 +46,8 @@ def put(cluster, nodes):
 
 def limit_to_present_size(cluster, path, spare):
     size = operation_bytes(path, cluster.zookeeper.tree.get(path)[0])
-    cluster.zookeeper.limit = SizeLimit(size + operation_bytes(znodes.CONTROLLER_EPOCH) + spare)
+    checks = operation_bytes(znodes.start_path(1)) + operation_bytes(znodes.CONTROLLER_EPOCH)
+    cluster.zookeeper.limit = SizeLimit(size + checks + spare)
 
 
 def test_isr_changes_of_many_partitions_are_split(cluster):
