@@ -12,9 +12,9 @@ from kavka.broker.fetch.sessions import FetchSessions
 from kavka.broker.fetch.waiting import WaitingFetches
 from kavka.broker.requests.apis import client_versions, features, has_topic_ids, served_versions
 from kavka.broker.requests.conversions import Conversions
-from kavka.broker.requests.sender_fence import SenderFence
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.dispatch import Dispatcher
+from kavka.broker.requests.sender_fence import SenderFence
 from kavka.broker.statistics.counters import ApiCounter
 from kavka.broker.synced_topics import SyncedTopics
 from kavka.broker.transactions.verification import TransactionVerifier
