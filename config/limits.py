@@ -390,6 +390,12 @@ DELETED_TOPIC_IDS_KEPT: Final = 10_000
 Older ids are removed together, once they amount to a tenth of this number.
 """
 
+LOSSES_KEPT: Final = 8
+"""Number of a partition's latest losses of records for which committed offsets are lowered."""
+
+LOSSES_EXPECTED_SECONDS: Final = 30.0
+"""Time after a power loss for which a coordinator holds back offsets of leaderless partitions."""
+
 STORE_CHILDREN_MAX: Final = 100_000
 """Maximum nodes that clients can create under one parent in the metadata store.
 

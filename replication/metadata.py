@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kavka.config import limits
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import NO_LEADER, TopicPartition
+from kavka.replication import losses
+from kavka.replication.losses import Losses
 from kavka.replication.partitions.isr import StoredState, isr_without_elr
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.signal import Signal
@@ -63,6 +65,7 @@ class PartitionState(NamedTuple):
     controller_epoch: int = -1
     zk_version: int = 0
     eligible: tuple[int, ...] = ()
+    losses: Losses = ()
 
 
 class TopicMetadata(NamedTuple):
@@ -95,6 +98,7 @@ class MetadataCache:
         self.topics: Mapping[str, TopicMetadata] = {}
         self.pinned_counts: dict[str, int] = {}  # by internal topic; see pinned_counts.py
         self.has_stable_ids = True  # or else Kafka 2.3 may drop a topic's id, which is replaced
+        self.expects_losses = False  # whether elections after a power loss may still be under way
         self.version = 0
         self.brokers_version = 0
         self.dropped_topics = 0  # how often a topic has left the cache
@@ -255,6 +259,7 @@ class MetadataCache:
                         partition.controller_epoch,
                         partition.zk_version,
                         eligible,
+                        losses.from_request(partition.losses),
                     )
                 if partitions:
                     topics[state.topic_name] = TopicMetadata(state.topic_name, topic_id, partitions)
@@ -351,8 +356,10 @@ class MetadataCache:
             known = merged.get(name, TopicMetadata(name, topic.topic_id, {}))
             partitions = dict(known.partitions)
             for index, state in topic.partitions.items():
-                if state.leader_epoch >= partitions.get(index, state).leader_epoch:
-                    partitions[index] = state
+                cached = partitions.get(index, state)
+                if state.leader_epoch >= cached.leader_epoch:
+                    # A peer's metadata has no losses.
+                    partitions[index] = state._replace(losses=state.losses or cached.losses)
             if partitions != known.partitions:
                 merged[name] = known._replace(partitions=partitions)
                 if known.topic_id != ZERO_UUID:

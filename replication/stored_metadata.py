@@ -95,6 +95,7 @@ async def read_topics(store: MetadataStore, cache: MetadataCache) -> dict[str, T
                 controller_epoch=state.controller_epoch,
                 zk_version=stat.version,
                 eligible=state.eligible,
+                losses=state.losses,
             )
 
     for error in await gather_in_batches(read_state, sorted(assigned)):

@@ -16,7 +16,7 @@ from kavka.broker.groups.consumer.records import read_update
 from kavka.broker.groups.consumer.state import ConsumerGroupData
 from kavka.broker.groups.deletion_markers import MarkerReader
 from kavka.broker.groups.model import GroupImage
-from kavka.broker.groups.offsets.committed import GroupOffsets
+from kavka.broker.groups.offsets.committed import NO_LEADER_EPOCH, GroupOffsets
 from kavka.protocol.records import consumer_groups
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
@@ -81,7 +81,9 @@ class GroupReplay(StateReplay):
             group.offsets.remove(subject.partition)
             return
         committed = records.read_offset(value)
-        topic_id = records.read_topic_id(headers)
+        topic_id, loss_epoch = records.read_headers(headers)
+        if loss_epoch != NO_LEADER_EPOCH:
+            committed = committed._replace(loss_epoch=loss_epoch)
         if topic_id == ZERO_UUID and committed.topic_id != ZERO_UUID:
             topic_id = committed.topic_id
             committed = committed._replace(needs_same_id=True)

@@ -10,6 +10,7 @@ from kavka.broker.groups.consumer.group import ConsumerGroup
 from kavka.broker.groups.consumer.member import TopicIdPartition
 from kavka.broker.groups.consumer.topics import TopicSource
 from kavka.broker.groups.loading import AnyGroup, GroupPartition
+from kavka.broker.groups.lost_offsets import after_losses, lowered
 from kavka.broker.groups.offsets.committed import LOG_END, CommittedOffset
 from kavka.broker.groups.overdue_commits import OverdueCommits, PlacedCommit
 from kavka.broker.synced_topics import AnySynced
@@ -109,7 +110,7 @@ class OffsetManager:
                 # As if it had come just before the deletion. Java would retry an error forever.
                 results[partition] = ErrorCode.NONE
             else:
-                accepted.append((partition, value))
+                accepted.append((partition, after_losses(value, self._topics.losses(*partition))))
         if accepted:
             self._append_commit(group, accepted, commit.producer, results, done)
         else:
@@ -281,34 +282,7 @@ class OffsetManager:
         return (
             records.offset_key(group.group_id, partition),
             records.offset_value(value),
-            records.offset_headers(self._topics.id_of(partition.topic)),
-        )
-
-    def rewrite(
-        self,
-        group: AnyGroup,
-        partition: TopicPartition,
-        value: CommittedOffset,
-        producer: TransactionalProducer | None,
-        done: Callable[[ErrorCode], None],
-    ) -> None:
-        """Correct a loaded offset. The new value is served even if it cannot be stored."""
-        group.offsets.replace(partition, value, None if producer is None else producer.producer_id)
-        index = self._registry.partition_of(group.group_id)
-        owned = self._registry.partition(index)
-
-        def apply(first: int) -> None:
-            if owned is not None and producer is not None:
-                owned.note_synced(producer.producer_id, first)
-
-        self._journal.write(
-            index,
-            [self._record(group, partition, value)],
-            done,
-            subject=group.group_id,
-            apply=apply,
-            producer=producer,
-            sync=True,
+            records.offset_headers(self._topics.id_of(partition.topic), value),
         )
 
     # -- reading ----------------------------------------------------------------------------
@@ -322,7 +296,8 @@ class OffsetManager:
         """Handle OffsetFetch. If ``partitions`` is None, return all committed offsets.
 
         With ``require_stable`` (KIP-447), a partition with a pending commit gets
-        UNSTABLE_OFFSET_COMMIT, and the client retries.
+        UNSTABLE_OFFSET_COMMIT, and the client retries. It also retries while an election may be
+        about to lower one of the offsets, because it would not ask again.
         """
         error = self._registry.status(group_id, may_be_empty=True)
         if error is not ErrorCode.NONE:
@@ -336,12 +311,19 @@ class OffsetManager:
         unstable = offsets.unstable() - stale if require_stable else ()
         if partitions is None:
             partitions = [partition for partition, _ in offsets if partition not in stale]
-        return ErrorCode.NONE, [
-            FetchedOffset(partition, None, ErrorCode.UNSTABLE_OFFSET_COMMIT)
-            if partition in unstable
-            else FetchedOffset(partition, None if partition in stale else offsets.get(partition))
-            for partition in partitions
-        ]
+        fetched = []
+        for partition in partitions:
+            value = None if partition in stale else offsets.get(partition)
+            if partition in unstable:
+                fetched.append(FetchedOffset(partition, None, ErrorCode.UNSTABLE_OFFSET_COMMIT))
+            elif value is None:
+                fetched.append(FetchedOffset(partition, None))
+            elif self._topics.expects_loss(*partition):
+                return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, []
+            else:
+                losses = self._topics.losses(*partition)
+                fetched.append(FetchedOffset(partition, lowered(value, losses)))
+        return ErrorCode.NONE, fetched
 
     def may_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
         """Validate the member id and epoch of an OffsetFetch. Classic groups are not checked."""

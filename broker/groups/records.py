@@ -3,7 +3,7 @@
 from typing import NamedTuple
 
 from kavka.broker.groups.model import GroupImage, MemberImage
-from kavka.broker.groups.offsets.committed import CommittedOffset
+from kavka.broker.groups.offsets.committed import NO_LEADER_EPOCH, CommittedOffset
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.records import internal_topics as stored
 from kavka.protocol.records.record import Header, parse_headers
@@ -12,6 +12,7 @@ from kavka.protocol.topics import TopicPartition
 
 _NO_TIMESTAMP = -1
 _TOPIC_ID_HEADER = "topic_id"
+_LOSS_EPOCH_HEADER = "loss_epoch"
 
 
 class OffsetKey(NamedTuple):
@@ -70,20 +71,26 @@ def read_offset(data: bytes) -> CommittedOffset:
     )
 
 
-def offset_headers(topic_id: bytes) -> tuple[Header, ...]:
-    """Return the headers of an offset record, which hold its topic id.
+def offset_headers(topic_id: bytes, value: CommittedOffset) -> tuple[Header, ...]:
+    """Return the headers of an offset record, which hold its topic id and its ``loss_epoch``.
 
-    Only version 4 of the value has that field, and Kafka 2.3 and some lag monitors cannot read it.
+    Only version 4 of the value has a topic id, and Kafka 2.3 and some lag monitors cannot read it.
     """
-    return () if topic_id == ZERO_UUID else ((_TOPIC_ID_HEADER, topic_id),)
+    headers = () if topic_id == ZERO_UUID else ((_TOPIC_ID_HEADER, topic_id),)
+    if value.loss_epoch == NO_LEADER_EPOCH:
+        return headers
+    return (*headers, (_LOSS_EPOCH_HEADER, value.loss_epoch.to_bytes(4)))
 
 
-def read_topic_id(headers: bytes) -> bytes:
-    """Return the topic id in an offset record's headers, which is zero if they have none."""
+def read_headers(headers: bytes) -> tuple[bytes, int]:
+    """Return the topic id and the loss epoch in an offset record's headers, or else zero and -1."""
     try:
-        return dict(parse_headers(headers)).get(_TOPIC_ID_HEADER) or ZERO_UUID
+        found = dict(parse_headers(headers))
     except KafkaError, IndexError:
-        return ZERO_UUID  # the offset itself is still valid
+        return ZERO_UUID, NO_LEADER_EPOCH  # the offset itself is still valid
+    topic_id = found.get(_TOPIC_ID_HEADER) or ZERO_UUID
+    loss_epoch = found.get(_LOSS_EPOCH_HEADER)
+    return topic_id, int.from_bytes(loss_epoch) if loss_epoch else NO_LEADER_EPOCH
 
 
 # -- groups -----------------------------------------------------------------------------------

@@ -18,6 +18,7 @@ from kavka.broker.groups.consumer import records as consumer_records
 from kavka.broker.groups.loading import GroupPartition, LoadedGroup
 from kavka.broker.groups.offsets.committed import CommittedOffset
 from kavka.protocol.errors import ErrorCode, KafkaError
+from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime.loggers import get_logger
 
@@ -128,7 +129,11 @@ def _commit(
         )
 
     batch = [
-        (records.offset_key(group_id, partition), records.offset_value(value))
+        (
+            records.offset_key(group_id, partition),
+            records.offset_value(value),
+            records.offset_headers(ZERO_UUID, value),
+        )
         for partition, value in offsets
     ]
     journal.write(

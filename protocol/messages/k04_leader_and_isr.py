@@ -12,7 +12,7 @@ Versions:
 
 The tagged fields 966 and 967 are Kavka extensions. In the request, they mark the members of ``isr``
 that are only eligible leader replicas (ELR). In the response, they report the log end of each
-leaderless partition.
+leaderless partition. Another extension, field 320, lists a partition's losses.
 """
 
 from kavka.protocol.schema import (
@@ -29,6 +29,12 @@ from kavka.protocol.schema import (
 )
 
 
+class PartitionLoss(Struct):
+    leader_epoch: int = int32()
+    offset: int = int64()
+    time_ms: int = int64()
+
+
 class LeaderAndIsrPartitionState(Struct):
     topic_name: str = string(until=1)
     partition_index: int = int32()
@@ -42,6 +48,7 @@ class LeaderAndIsrPartitionState(Struct):
     removing_replicas: list[int] = array(int32, since=3)
     is_new: bool = boolean(since=1)
     leader_recovery_state: int = int8(since=6)
+    losses: list[PartitionLoss] = array(PartitionLoss, since=4, tag=320)
     eligible_leader_replicas: list[int] = array(int32, since=4, tag=966)
 
 

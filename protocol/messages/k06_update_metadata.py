@@ -11,11 +11,13 @@ Versions:
 * v7: Adds topic ids.
 * v8: Says whether the sender is a KRaft controller (KIP-866).
 
-The field ``zk_version`` holds what Kafka later named the partition epoch. Two tagged fields are
+The field ``zk_version`` holds what Kafka later named the partition epoch. Three tagged fields are
 Kavka extensions. Field 966 lists the members of ``isr`` that are only eligible leader replicas
-(ELR). Field 516 accompanies the full metadata, and lists the ids of recently deleted topics.
+(ELR), and field 320 the partition's losses. Field 516 accompanies the full metadata, and lists the
+ids of recently deleted topics.
 """
 
+from kavka.protocol.messages.k04_leader_and_isr import PartitionLoss
 from kavka.protocol.schema import (
     Message,
     Struct,
@@ -40,6 +42,7 @@ class UpdateMetadataPartitionState(Struct):
     zk_version: int = int32()
     replicas: list[int] = array(int32)
     offline_replicas: list[int] = array(int32, since=4)
+    losses: list[PartitionLoss] = array(PartitionLoss, since=6, tag=320)
     eligible_leader_replicas: list[int] = array(int32, since=6, tag=966)
 
 

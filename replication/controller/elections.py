@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.protocol.topics import NO_LEADER
+from kavka.replication.losses import Losses
 from kavka.replication.znodes import StateNode
 
 
@@ -21,6 +22,7 @@ class ElectionResult(NamedTuple):
     isr: tuple[int, ...]
     barred: tuple[int, ...] = ()
     keeps_epoch: bool = False  # the leader epoch continues
+    losses: Losses = ()  # replace the partition's, if the leader may lack acknowledged records
 
 
 class LogEnd(NamedTuple):

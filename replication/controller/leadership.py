@@ -15,6 +15,7 @@ from kavka.replication.controller.elections import UNKNOWN_END, ElectionResult, 
 from kavka.replication.controller.log_ends import LogEnds
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.request_batch import RequestBatch
+from kavka.replication.losses import Loss, with_loss
 from kavka.replication.znodes import StateNode
 from kavka.runtime.loggers import get_logger
 
@@ -142,7 +143,7 @@ class LeaderElector:
             if (choice := self._clean(tp)) is not None:
                 return choice
             reports = self.log_ends.of(tp)
-            if None in reports.values() and (len(reports) > 1 or state.last_known):
+            if None in reports.values():
                 return None
             ends = {replica: end or UNKNOWN_END for replica, end in reports.items()}
             if elections.may_recover(partition.replicas, state, ends):
@@ -189,7 +190,9 @@ class LeaderElector:
         state = partition.state
         assert state is not None
         choice = elections.elect_offline(elections.rank_by_log(state, ends), (), ends, unclean=True)
-        if choice is not None and (state.isr or any(end.offset for end in ends.values())):
+        if choice is None:
+            return None
+        if state.isr or any(end.offset for end in ends.values()):
             logger.warning(
                 "Unclean leader election chose an out-of-sync replica, records may be lost "
                 "partition=%s leader=%d isr=%s log_ends=%s",
@@ -198,7 +201,11 @@ class LeaderElector:
                 list(state.isr),
                 ",".join(f"{each}:{end.epoch}/{end.offset}" for each, end in ends.items()),
             )
-        return choice
+        end = ends[choice.leader]
+        if end == UNKNOWN_END:
+            return choice
+        loss = Loss(state.leader_epoch + 1, end.offset, self._controller.clock.wall_ms())
+        return choice._replace(losses=with_loss(state.losses, loss, end.epoch))
 
     async def remove_from_isr(
         self, replicas: Mapping[TopicPartition, int], batch: RequestBatch

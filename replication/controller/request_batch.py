@@ -8,6 +8,7 @@ from kavka.protocol.messages.k04_leader_and_isr import (
     LeaderAndIsrPartitionState,
     LeaderAndIsrRequest,
     LeaderAndIsrTopicState,
+    PartitionLoss,
 )
 from kavka.protocol.messages.k05_stop_replica import (
     StopReplicaPartitionState,
@@ -25,6 +26,7 @@ from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.controller.context import ControllerContext, LiveBroker, Replica
 from kavka.replication.metadata import LEADER_DURING_DELETE
+from kavka.replication.znodes import StateNode
 from kavka.runtime.time_slicing import iterate_in_slices
 
 SECURITY_PROTOCOL_IDS: Final = {"PLAINTEXT": 0, "SSL": 1, "SASL_PLAINTEXT": 2, "SASL_SSL": 3}
@@ -178,6 +180,7 @@ class RequestBatch:
                     leader_epoch=state.leader_epoch,
                     isr=list(state.complete),
                     eligible_leader_replicas=list(state.eligible),
+                    losses=_losses(state),
                     partition_epoch=partition.zk_version,
                     replicas=list(partition.replicas),
                     adding_replicas=list(partition.adding),
@@ -235,6 +238,7 @@ class RequestBatch:
                 state.leader_epoch = partition.state.leader_epoch
                 state.isr = list(partition.state.complete)
                 state.eligible_leader_replicas = list(partition.state.eligible)
+                state.losses = _losses(partition.state)
             if deleting:
                 state.leader = LEADER_DURING_DELETE
             topic.partition_states.append(state)
@@ -281,6 +285,13 @@ class RequestBatch:
             broker_epoch=broker.epoch,
             topic_states=list(topics.values()),
         )
+
+
+def _losses(state: StateNode) -> list[PartitionLoss]:
+    return [
+        PartitionLoss(leader_epoch=each.leader_epoch, offset=each.offset, time_ms=each.time_ms)
+        for each in state.losses
+    ]
 
 
 def _reply_to(

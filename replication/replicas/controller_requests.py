@@ -26,6 +26,7 @@ from kavka.protocol.messages.k05_stop_replica import (
 )
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
+from kavka.replication import losses
 from kavka.replication.metadata import LEADER_DURING_DELETE, is_same_topic
 from kavka.replication.partitions.isr import isr_without_elr
 from kavka.replication.partitions.partition import Partition
@@ -161,6 +162,7 @@ class ControllerRequests:
                 "the request's leader epoch is not newer than the partition's current leader epoch",
             )
         self._note_new_copy(partition, topic_id, state)
+        partition.isr.losses = losses.from_request(state.losses)
         self._replicas.begin_epoch(partition, state)
         return partition
 

@@ -126,13 +126,21 @@ def note_lost_tail(log: Log, evidence: Evidence, names: Collection[str]) -> None
         )
 
 
+def end_after_lost_tail(log: Log) -> int:
+    """Return the log end offset that :func:`skip_lost_tail` leaves."""
+    lost = log.lost_tail
+    if lost is None or lost.may_be_new:
+        return log.log_end_offset
+    return max(lost.end_offset, log.log_end_offset)
+
+
 def skip_lost_tail(log: Log) -> None:
     """Continue the only copy of a log after its lost tail, so that no offset is assigned twice.
 
     *Blocks.* Raises KAFKA_STORAGE_ERROR.
     """
     lost, first = log.lost_tail, log.log_end_offset
-    if lost is None or lost.may_be_new or lost.end_offset <= first:
+    if lost is None or end_after_lost_tail(log) == first:
         return
     last = lost.end_offset - 1
     if not log.size:  # all segments were deleted by hand

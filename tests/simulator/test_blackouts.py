@@ -7,11 +7,9 @@ import random
 import pytest
 
 from kavka.broker.groups.coordinator import GroupCoordinator
-from kavka.broker.groups.offset_manager import OffsetManager
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
-from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.runtime.standing_problems import Kind
 from kavka.storage.directories.roster import ROSTER
 from tests.simulator.blackouts import client
@@ -23,12 +21,7 @@ from tests.simulator.cleaning import cleaning_in_steps
 
 pytestmark = pytest.mark.simulator
 
-MATRIX = [
-    (name, shape)
-    for name, application in APPLICATIONS.items()
-    for shape in SHAPES
-    if shape == "standalone" or application.func.holds_in_cluster
-]
+MATRIX = [(name, shape) for name in APPLICATIONS for shape in SHAPES]
 
 
 @pytest.mark.parametrize(("name", "shape"), [each for each in MATRIX if each[1] != "cluster"])
@@ -244,53 +237,15 @@ def test_offsets_are_lowered_wherever_the_start_is_interrupted(power):
     assert 3 < step < 99
 
 
-def start_with_failing_rewrite(monkeypatch, site, fail):
-    """Start after a power loss, and call ``fail`` just before the first offset is lowered."""
-    rewrite = OffsetManager.rewrite
-
-    def fail_and_rewrite(*arguments):
-        monkeypatch.setattr(OffsetManager, "rewrite", rewrite)
-        fail()
-        rewrite(*arguments)
-
-    monkeypatch.setattr(OffsetManager, "rewrite", fail_and_rewrite)
-    site.cut_power("coordinators")
-    site.power_on()
-    site.sleep(3)
-
-
-def test_no_record_is_accepted_until_the_lowered_offset_is_stored(monkeypatch):
+def test_an_offset_is_lowered_although_the_clock_is_behind_after_the_power_loss():
     site, application = with_unsynced_tail()
-    node = site.nodes[1]
-    start_with_failing_rewrite(monkeypatch, site, node.fill_disk)
-    assert not node.is_ready
-    node.free_disk()
-    site.wait_until_ready()
-    for _ in range(5):
-        site.run(application.produce("input", b"new"))
+    clock = site.nodes[1].clock
+    clock.wall_ms = lambda: type(clock).wall_ms(clock) - 3_600_000
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == 1
+    site.run(application.commit("input", 4))
     restart(site)
-    assert site.run(application.committed("input")) == 1
-
-
-def test_the_start_waits_for_a_flush_of_lowered_offsets_beyond_the_commit_timeout(monkeypatch):
-    site, application = with_unsynced_tail(offsets_commit_timeout_ms="500")
-    node = site.nodes[1]
-    request_flush = ReplicaManager._request_flush
-
-    def request_late(replicas, partition):
-        node.process.loop.call_later(5, request_flush, replicas, partition)
-
-    def slow_down():
-        monkeypatch.setattr(ReplicaManager, "_request_flush", request_late)
-
-    start_with_failing_rewrite(monkeypatch, site, slow_down)
-    assert not node.is_ready
-    site.wait_until_ready()
-    monkeypatch.undo()
-    for _ in range(5):
-        site.run(application.produce("input", b"new"))
-    restart(site, "records")
-    assert site.run(application.committed("input")) == 1
+    assert site.run(application.committed("input")) == 4
 
 
 def test_offsets_are_lowered_if_the_coordinator_first_lacks_descriptors(monkeypatch):
@@ -308,29 +263,6 @@ def test_offsets_are_lowered_if_the_coordinator_first_lacks_descriptors(monkeypa
     assert site.run(application.committed("input")) == 1
 
 
-def test_a_limit_that_rejects_the_lowered_offset_does_not_prevent_the_start():
-    site, application = with_unsynced_tail()
-    limit = {"max.message.bytes": "70"}
-    site.run(application.configure(TOPIC_RESOURCE, GROUP_METADATA_TOPIC, limit))
-    restart(site, "coordinators")
-    assert site.run(application.committed("input")) == 1
-
-
-def test_a_failed_disk_under_the_offsets_does_not_prevent_the_start(monkeypatch):
-    site, application = with_unsynced_tail(log_dirs="/data,/second,/third")
-    node = site.nodes[1]
-
-    def fail_directory():
-        node.process.stop = node.process.loop.create_future  # postpones the operator's restart
-        logs = node.process.broker.logs
-        home = logs.directory_of(TopicPartition(GROUP_METADATA_TOPIC, 0))
-        logs.directories.failed(home, OSError(errno.EIO, "Input/output error"))
-
-    start_with_failing_rewrite(monkeypatch, site, fail_directory)
-    assert node.process.broker.logs.directories.offline_reasons()
-    assert site.run(application.produce("input", b"new")) == 1
-
-
 @pytest.mark.parametrize("commit", [False, True])
 def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
     site, application = with_unsynced_tail()
@@ -342,29 +274,6 @@ def test_the_offset_of_an_open_transaction_is_lowered_and_stays_pending(commit):
     restart(site)
     site.run(producer.end(commit=commit))
     assert site.run(application.committed("input")) == (1 if commit else 0)
-
-
-def test_an_interrupted_lowering_does_not_undo_a_rewind(monkeypatch):
-    site, application = with_unsynced_tail()
-    producer = TransactionalProducer(site, 2)
-    site.run(producer.initialize())
-    site.run(producer.send_offset("input", 4))
-    site.run(application.commit("input", 0))
-    rewrite = OffsetManager.rewrite
-
-    def rewrite_only_the_first(*arguments):
-        monkeypatch.setattr(OffsetManager, "rewrite", lambda *_: None)
-        rewrite(*arguments)
-
-    monkeypatch.setattr(OffsetManager, "rewrite", rewrite_only_the_first)
-    site.cut_power("coordinators")
-    site.power_on()
-    site.sleep(3)
-    assert not site.nodes[1].is_ready
-    monkeypatch.undo()
-    restart(site)
-    site.run(producer.end(commit=True))
-    assert site.run(application.committed("input")) == 0
 
 
 @pytest.mark.parametrize("commit", [False, True])
@@ -379,43 +288,11 @@ def test_lowering_leaves_a_pending_rewind_to_its_transaction(commit):
     assert site.run(application.committed("input")) == (0 if commit else 1)
 
 
-def test_the_marker_of_a_lowered_offset_survives_the_next_power_loss():
-    site, _ = with_unsynced_tail()
-    producer = TransactionalProducer(site, 1)
-    site.run(producer.initialize())
-    site.run(producer.send_offset("input", 4))
-    restart(site, "coordinators")
-    site.sleep(1)
-    assert GROUP_METADATA_TOPIC in synced_topics(site, producer.end(commit=True))
-    restart(site, "transactions")
-    log = site.nodes[1].log(TopicPartition(GROUP_METADATA_TOPIC, 0))
-    site.wait(lambda: log.last_stable_offset == log.log_end_offset)
-
-
 def test_a_kill_lowers_no_offset_even_after_an_earlier_power_loss():
     site, application = with_unsynced_tail()
     restart(site, "coordinators")
     site.run(application.commit("input", 100))
     restart(site)
-    assert site.run(application.committed("input")) == 100
-
-
-def test_lowering_many_offsets_may_take_longer_than_the_commit_timeout(monkeypatch):
-    site, application = with_unsynced_tail()
-    for number in range(600):
-        monkeypatch.setattr(client, "GROUP", f"group-{number}")
-        site.run(application.commit("input", 4))
-    rewrite = OffsetManager.rewrite
-
-    def slow_rewrite(*arguments, **options):
-        site.world.now += 0.009
-        rewrite(*arguments, **options)
-
-    monkeypatch.setattr(OffsetManager, "rewrite", slow_rewrite)
-    restart(site, "coordinators")
-    assert site.run(application.committed("input")) == 1
-    site.run(application.commit("input", 100))
-    restart(site)  # it would lower again if the last start had failed to
     assert site.run(application.committed("input")) == 100
 
 

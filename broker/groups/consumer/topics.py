@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Protocol
 from kavka.broker.groups.consumer.assignors import AssignableTopic
 from kavka.broker.groups.consumer.regex_cache import RegexCache
 from kavka.protocol.schema import ZERO_UUID
+from kavka.replication.losses import Losses
 
 if TYPE_CHECKING:
     from kavka.replication.metadata import MetadataCache
@@ -36,6 +37,12 @@ class TopicSource(Protocol):
     def leader_epoch(self, name: str, index: int) -> int | None:
         """Return a partition's leader epoch, or None if there is no such partition."""
 
+    def losses(self, name: str, index: int) -> Losses:
+        """Return a partition's latest losses of acknowledged records."""
+
+    def expects_loss(self, name: str, index: int) -> bool:
+        """Return whether a partition still waits for its election after a recent power loss."""
+
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches. Raises INVALID_REGULAR_EXPRESSION."""
 
@@ -62,6 +69,12 @@ class NoTopics:
 
     def leader_epoch(self, name: str, index: int) -> int | None:
         return None
+
+    def losses(self, name: str, index: int) -> Losses:
+        return ()
+
+    def expects_loss(self, name: str, index: int) -> bool:
+        return False
 
     def matching(self, regex: str) -> frozenset[str]:
         return frozenset()
@@ -108,6 +121,16 @@ class MetadataTopics:
     def leader_epoch(self, name: str, index: int) -> int | None:
         state = self._metadata.partition(name, index)
         return None if state is None else state.leader_epoch
+
+    def losses(self, name: str, index: int) -> Losses:
+        state = self._metadata.partition(name, index)
+        return () if state is None else state.losses
+
+    def expects_loss(self, name: str, index: int) -> bool:
+        metadata = self._metadata
+        if not metadata.expects_losses or not metadata.has_partition(name, index):
+            return False
+        return not metadata.has_leaders(name, [index])
 
     def matching(self, regex: str) -> frozenset[str]:
         """Return the topics whose whole name matches ``regex``, which has RE2 syntax as in Kafka.

@@ -26,6 +26,8 @@ class CommittedOffset(NamedTuple):
 
     ``needs_same_id`` is set if Kafka or a release before 0.9.0 stored that id. They keep no list of
     deleted topics, so another id is the only sign that this offset's topic was deleted.
+
+    ``loss_epoch`` is the leader epoch of the partition's latest loss that the coordinator knew of.
     """
 
     offset: int
@@ -35,6 +37,7 @@ class CommittedOffset(NamedTuple):
     expire_timestamp: int = NO_EXPIRY
     topic_id: bytes = ZERO_UUID
     needs_same_id: bool = False
+    loss_epoch: int = NO_LEADER_EPOCH
 
 
 class _Entry(NamedTuple):
@@ -77,19 +80,10 @@ class GroupOffsets:
             partition in entries for entries in self._transactional.values()
         )
 
-    def commits(self, partition: TopicPartition) -> list[tuple[int | None, CommittedOffset]]:
-        """Return a partition's committed offset and its transactional ones, in log order.
-
-        Each comes with the id of the producer whose open transaction it belongs to, if any.
-        """
-        tables = ((None, self._committed), *self._transactional.items())
-        found = {owner: entries[partition] for owner, entries in tables if partition in entries}
-        in_order = sorted(found, key=lambda owner: found[owner].position)
-        return [(owner, found[owner].value) for owner in in_order]
-
     def highest(self, partition: TopicPartition) -> int:
         """Return the highest of a partition's committed and pending offsets, or -1."""
-        offsets = [value.offset for _, value in self.commits(partition)]
+        tables = (self._committed, *self._transactional.values())
+        offsets = [each[partition].value.offset for each in tables if partition in each]
         offsets += self._in_flight.get(partition, {}).values()
         return max(offsets, default=-1)
 
@@ -176,13 +170,6 @@ class GroupOffsets:
         known = self._committed.get(partition)
         if known is None or known.position <= position:
             self._committed[partition] = _Entry(position, value)
-
-    def replace(
-        self, partition: TopicPartition, value: CommittedOffset, producer_id: int | None
-    ) -> None:
-        """Replace the value of one of :meth:`commits`."""
-        entries = self._committed if producer_id is None else self._transactional[producer_id]
-        entries[partition] = entries[partition]._replace(value=value)
 
     def remove(self, partition: TopicPartition) -> None:
         """Apply a tombstone: drop the partition's committed and pending offsets."""

@@ -24,7 +24,6 @@ class Application(Client):
     """A workload that remembers what the brokers have acknowledged."""
 
     may_keep_running = True  # whether its promise also holds if it outlives the power loss
-    holds_in_cluster = True
 
     async def prepare(self) -> None:
         """Create what exists long before the power loss."""
@@ -193,7 +192,6 @@ class LostTail(Application):
     """A consumer of an asynchronous topic that starts after the loss skips no new record."""
 
     may_keep_running = False  # it would commit a stale position
-    holds_in_cluster = False
 
     async def prepare(self) -> None:
         await self.create("input", {})

@@ -42,8 +42,6 @@ def _start(name: str, shape: str, seed: int) -> Application:
 def cases(name: str, shape: str, seed: int = 0) -> Iterator[Case]:
     """Yield an application's cases, after a run without a power loss that counts its steps."""
     kind = APPLICATIONS[name].func
-    if shape != "standalone" and not kind.holds_in_cluster:
-        return
     application = _start(name, shape, seed)
     site = application.site
     steps = []

@@ -50,7 +50,10 @@ def test_group_record_round_trip(image: GroupImage) -> None:
 
 @given(
     st.builds(
-        CommittedOffset, int64, int32, texts, int64, st.just(NO_EXPIRY), topic_ids, st.just(False)
+        CommittedOffset,
+        *(int64, int32, texts, int64, st.just(NO_EXPIRY), topic_ids),
+        needs_same_id=st.just(False),
+        loss_epoch=st.just(-1),
     )
 )
 def test_offset_record_round_trip(value: CommittedOffset) -> None:

@@ -538,7 +538,7 @@ def test_unclean_election_happens_only_for_topics_that_enable_it(tmp_path: Path)
         await harness.settle()
         await harness.kill_broker(2)
         await harness.settle()
-        assert (await harness.state("t"))[:3] == (1, 1, (1,))
+        assert (await harness.state("t"))[:3] == (1, 2, (1,))  # it reports its log in epoch 1
         assert (await harness.state("keep"))[0] == -1
 
     run(harness, scenario, 2)

@@ -108,7 +108,7 @@ def test_an_unreported_isr_member_can_be_elected(tmp_path: Path) -> None:
         await harness.kill_broker(2)
         await harness.settle()
         assert await outcome(harness, 0) == (1, 1, (1,))
-        assert await outcome(harness, 1) == (1, 1, (1,))  # uncleanly
+        assert await outcome(harness, 1) == (1, 2, (1,))  # uncleanly, after its report
 
     run(harness, scenario, 2)
 

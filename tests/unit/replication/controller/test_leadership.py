@@ -27,6 +27,7 @@ from kavka.replication.controller.leadership import LeaderElector
 from kavka.replication.controller.operations import ElectionType, Outcome
 from kavka.replication.controller.request_batch import RequestBatch
 from kavka.replication.znodes import StateNode
+from kavka.runtime.clock import SystemClock
 from tests.unit.replication.harness import registration
 
 TP = TopicPartition("orders", 0)
@@ -54,6 +55,7 @@ class OnePartition:
         self.cluster.topics[TP.topic] = ControllerTopic(TP.topic, TOPIC_ID, 0)
         self.cluster.topics[TP.topic].partitions[0] = self.partition
         self.unclean_elections = 0
+        self.clock = SystemClock()
         self._unclean = unclean
         self.batch = RequestBatch(self.cluster, 1, 1, "PLAINTEXT")
         self.elector = LeaderElector(self)
@@ -149,8 +151,11 @@ def test_an_unclean_election_waits_for_all_reports_and_is_counted() -> None:
     assert controller.unclean_elections == 1
 
 
-def test_a_single_live_replica_is_elected_without_a_report() -> None:
-    assert OnePartition(state(NO_LEADER, (1,)), [2], unclean=True).recover() == 2
+def test_a_single_live_replica_reports_too_because_the_loss_begins_at_its_log_end() -> None:
+    controller = OnePartition(state(NO_LEADER, (1,)), [2], unclean=True)
+    assert controller.recover() == NO_LEADER
+    controller.report(2, UNKNOWN_END)  # as Kafka does
+    assert controller.recover() == 2
 
 
 def test_a_requested_unclean_election_succeeds_although_no_replica_has_reported() -> None:

@@ -1,0 +1,55 @@
+"""The losses of partitions with one replica, which the starting broker stores itself.
+
+The controller stores those of other partitions, when it compares their logs. To the controller,
+a sole replica that returns is a clean election.
+"""
+
+from collections.abc import Container, Mapping
+from functools import partial
+
+from kavka.protocol.topics import TopicPartition
+from kavka.replication.losses import Loss, with_loss
+from kavka.replication.stale_disks.unclean_start import (
+    PartitionWithId,
+    StateChange,
+    replicas_of,
+    update_states,
+)
+from kavka.replication.store.base import MetadataStore
+from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.znodes import StateNode, TopicNode
+from kavka.storage.loading.losses import end_after_lost_tail
+from kavka.storage.log.epochs import UNDEFINED_EPOCH
+from kavka.storage.manager import LogManager
+
+
+async def store_losses(
+    store: MetadataStore,
+    broker_id: int,
+    logs: LogManager,
+    topics: Mapping[str, TopicNode | None],
+    incomplete: Container[TopicPartition],
+    time_ms: int,
+) -> None:
+    """Store a loss for each ``incomplete`` log that has no other replica.
+
+    Call this after ``leave_isrs``, and before the evidence of a loss is erased. Raises StoreError.
+    """
+    # Otherwise, a log that is missing may be intact on a disk that is not mounted.
+    has_new_disk = any(each.is_replaced for each in logs.directories)
+    are_missing_logs_lost = logs.directories.lost_unsynced_writes and not has_new_disk
+
+    def add_loss(offset: int, log_epoch: int, state: StateNode) -> StateNode:
+        loss = Loss(state.leader_epoch + 1, offset, time_ms)
+        return state._replace(losses=with_loss(state.losses, loss, log_epoch))
+
+    changes: dict[PartitionWithId, StateChange] = {}
+    for (tp, topic_id), replicas in replicas_of(topics, broker_id).items():
+        if replicas > 1 or tp not in incomplete:
+            continue
+        if (log := logs.get(tp)) is not None:
+            end = end_after_lost_tail(log)
+            changes[tp, topic_id] = partial(add_loss, end, log.leader_epochs.latest_epoch)
+        elif are_missing_logs_lost:
+            changes[tp, topic_id] = partial(add_loss, 0, UNDEFINED_EPOCH)
+    await update_states(SessionRetryingStore(store), changes)
