@@ -541,7 +541,8 @@ def _next_state(
     kept = tuple(r for r in before.eligible if r in complete and r not in choice.isr)
     eligible = next_elr(choice.isr, complete, minimum) or kept
     epoch = before.leader_epoch + (0 if choice.keeps_epoch else 1)
-    return StateNode(choice.leader, epoch, choice.isr, controller_epoch, eligible)
+    losses = choice.losses or before.losses
+    return StateNode(choice.leader, epoch, choice.isr, controller_epoch, eligible, losses=losses)
 
 
 class _StateWrite(NamedTuple):

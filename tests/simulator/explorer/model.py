@@ -315,11 +315,12 @@ class Model:
             loses_records = topic == ledger.name and (loss is Loss.ANYTHING or not ledger.is_synced)
             if loses_records:
                 self._expose_records(ledger, exposure)
-            if self.site.is_standalone and ledger.may_be_committed_beyond_end():
+            if ledger.may_be_committed_beyond_end():
                 ledger.position.lower()
-            if self.site.is_standalone:  # an offset for a deleted namesake can exceed the end too
-                late = ledger.late_transactional_offsets
-                late.update(range(max(late, default=0)))
+            late = (
+                ledger.late_transactional_offsets
+            )  # for a deleted namesake, so beyond the end too
+            late.update(range(max(late, default=0)))
             if ledger.may_have_lowered_offsets and topic in (OFFSETS, ledger.name):
                 ledger.position.lower()
             if loses_records or topic in (OFFSETS, SHARE_STATE):
@@ -334,7 +335,7 @@ class Model:
         ledger.may_have_lost_flushed_records |= exposure.loss is Loss.ANYTHING
         for each in ledger.writes.values():
             each.may_be_lost |= each.stored_at > exposure.safe_until
-        ledger.may_have_lowered_offsets = self.site.is_standalone
+        ledger.may_have_lowered_offsets = True
         lowers_offsets = self.site.is_standalone and exposure.loss is Loss.UNSYNCED
         if not lowers_offsets or ledger.position.unconfirmed:
             ledger.highest_stale_offset = ledger.position.highest

@@ -89,7 +89,7 @@ def _without_turns(before: Any) -> Any:
 CHANGES = {
     "unsynced-outcome": [(Transaction, "needs_sync", _returns(False))],
     "unsynced-rewind": [(GroupOffsets, "is_forward", _returns(True))],
-    "offset-beyond-end": [(startup, "_lower_offsets", _resolves_to(True))],
+    "offset-beyond-end": [(startup, "store_losses", _resolves_to(None))],
     "reopened-transaction": [(ProducerState, "forget_transaction", _returns(None))],
     "removed-leader": [
         (ReplicaManager, "resign_superseded", _returns(None)),
