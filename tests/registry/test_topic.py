@@ -320,3 +320,63 @@ def test_ids_that_could_not_be_saved_are_saved_later(cluster, monkeypatch):
             await saved.load()
 
     run(cluster, 1, scenario)
+
+
+@pytest.fixture
+def stalling(monkeypatch):
+    """Return a cluster in which broker 2 follows ``_schemas``, and stays in its ISR if cut off."""
+    monkeypatch.setattr("kavka.management.registry.topic._APPEND_TIMEOUT_MS", 100)
+    with KavkaCluster(2, {"cluster.id": "ours", "replica.lag.time.max.ms": 600_000}) as cluster:
+        cluster.create_topic("_schemas", config=COMPACT)
+        if cluster.leader("_schemas") != 1:
+            cluster.move_leader("_schemas", to=1)
+        yield cluster
+
+
+async def refused(monkeypatch, call):
+    """Return whether a request, with a short deadline, ends in the error for a timeout."""
+    with monkeypatch.context() as patch:
+        patch.setattr("kavka.management.registry.service._REQUEST_SECONDS", 1.0)
+        return (await call).get("error_code") == 50002
+
+
+def test_no_write_is_answered_from_a_state_that_an_unreplicated_one_changes(stalling, monkeypatch):
+    async def scenario(first, second):
+        assert await first.register("s", avro("a")) == 1
+        assert await second.call("GET", versions("s")) == [1]
+        await asyncio.to_thread(stalling.cut, 1, 2)
+        assert await second.register("s", avro("a")) == 1  # a stall alone refuses nothing
+        assert await refused(monkeypatch, first.call("DELETE", "/subjects/s"))
+        for node in (first, second):
+            again = node.call("POST", versions("s"), {"schema": avro("a")})
+            assert await refused(monkeypatch, again)
+            assert await node.call("GET", versions("s")) == [1]
+        # Without the wait, this would fail because the subject is not soft-deleted.
+        assert await refused(monkeypatch, second.call("DELETE", "/subjects/s?permanent=true"))
+        await asyncio.to_thread(stalling.heal)
+        assert await second.register("s", avro("a")) == 1
+        assert await first.call("GET", versions("s")) == [2]
+
+    run(stalling, 2, scenario)
+
+
+def test_an_abandoned_deletion_cannot_run_after_a_confirmed_registration(cluster):
+    abandoned = []
+
+    async def delayed(send):
+        abandoned.append(send)
+        await asyncio.Event().wait()
+
+    async def scenario(node):
+        assert await node.register("s", avro("a")) == 1
+        node.writer.on_append = delayed
+        deletion = asyncio.create_task(node.call("DELETE", "/subjects/s"))
+        while not abandoned:
+            await asyncio.sleep(0.01)
+        deletion.cancel()
+        await asyncio.wait([deletion])
+        assert await node.register("s", avro("a")) == 1
+        assert (await abandoned[0]()).error_code == ErrorCode.INVALID_UPDATE_VERSION
+        assert await node.call("GET", versions("s")) == [1]
+
+    run(cluster, 1, scenario)

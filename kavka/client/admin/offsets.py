@@ -46,12 +46,14 @@ async def list_offsets(
     timestamps: Mapping[TopicPartition, int],
     *,
     committed: bool = False,
+    unreplicated: bool = False,
     retry_policy: RetryPolicy = DEFAULT_RETRIES,
 ) -> dict[TopicPartition, Offset | KafkaError]:
     """Return each partition's first offset at or after a Unix timestamp in ms.
 
     The timestamp may be a special value such as EARLIEST or LATEST. ``committed`` selects
-    ``read_committed`` isolation, in which the log ends at the last stable offset (LSO).
+    ``read_committed`` isolation, in which the log ends at the last stable offset (LSO). With
+    ``unreplicated``, it includes the leader's records beyond the high watermark.
     """
 
     async def send(
@@ -62,7 +64,7 @@ async def list_offsets(
             partition = ListOffsetsPartition(partition_index=tp.partition, timestamp=timestamps[tp])
             topics[tp.topic].append(partition)
         request = ListOffsetsRequest(
-            replica_id=-1,
+            replica_id=node if unreplicated else -1,  # only a replica is shown the log end
             isolation_level=int(committed),
             topics=[ListOffsetsTopic(name=t, partitions=p) for t, p in topics.items()],
             timeout_ms=_REQUEST_TIMEOUT_MS,

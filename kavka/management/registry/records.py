@@ -71,6 +71,10 @@ class Record(NamedTuple):
     value: bytes | None
 
 
+NO_CHANGE: Final = Record(msgspec.json.encode({"keytype": _NOOP, "magic": 0}), None)
+"""A record that every registry skips."""
+
+
 class _StoredKey(Json, frozen=True):
     keytype: str
     subject: str | None = None

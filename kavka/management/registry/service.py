@@ -136,7 +136,8 @@ class Registry:
     async def _write[T](self, decide: Callable[[State], Awaitable[Plan[T]]], take_over: bool) -> T:
         """Get a plan from ``decide`` and write its records.
 
-        If another broker writes first, update the state and call ``decide`` again.
+        If another broker writes first, update the state and call ``decide`` again. While an earlier
+        write is unconfirmed, nothing is decided: it could undo even "nothing to do" or "not found".
         """
         interrupted: Plan[T] | None = None
         position: Hashable = None
@@ -153,6 +154,8 @@ class Registry:
                             return interrupted.result
                         if position != self.store.position:
                             position, interrupted = self.store.position, None
+                        if interrupted is None:
+                            await self._require_confirmed_state()
                         plan = await decide(self.store.state)
                         decisions.check_write_size(plan.records)
                         if not plan.records or await self.store.append(
@@ -168,6 +171,12 @@ class Registry:
         raise RegistryError(
             Code.TIMED_OUT, f"Timed out, and the change may or may not be stored: {problem}"
         )
+
+    async def _require_confirmed_state(self) -> None:
+        """Raise TemporaryFailure if an earlier write may still change the state."""
+        if self.store.has_unconfirmed_write:
+            await self.store.fence_lost_write()
+            raise TemporaryFailure(Code.STORE_FAILED, "an earlier write is not replicated yet")
 
     # -- schemas --------------------------------------------------------------------------------
 
@@ -188,6 +197,8 @@ class Registry:
         async def decide(current: State) -> Plan[Registration]:
             return await self._plan_registration(current, subject, request, normalize, force)
 
+        if self.store.has_unconfirmed_write:
+            return await self._write(decide, take_over=False)
         # Plan once without the write lock. Most requests send an already registered schema, so they
         # need neither the lock nor an available topic. For a new schema, this fills the parser's
         # caches, so that the slow work is not done under the lock.

@@ -30,11 +30,18 @@ class Store(Protocol):
     def position(self) -> Hashable:
         """The position up to which the log has been read, as an opaque value for :meth:`append`."""
 
+    @property
+    def has_unconfirmed_write(self) -> bool:
+        """Whether a write that ``state`` lacks may still take effect, as far as is known."""
+
     async def sync(self) -> None:
         """Update ``state`` with all records whose write was acknowledged before this call.
 
         Calls to this method must not overlap.
         """
+
+    async def fence_lost_write(self) -> None:
+        """Keep an :meth:`append` whose request got no response from being stored later."""
 
     async def recall_ids(self) -> None:
         """Make ``state.highest_id`` cover the ids of records that the log has lost."""
@@ -71,6 +78,7 @@ class MemoryStore:
 
     is_loaded = True
     is_foreign = False
+    has_unconfirmed_write = False
 
     def __init__(self, default_level: str | None = None) -> None:
         self._default_level = default_level or DEFAULT_LEVEL
@@ -83,6 +91,9 @@ class MemoryStore:
 
     async def sync(self) -> None:
         """Do nothing, because no other registry writes to this store."""
+
+    async def fence_lost_write(self) -> None:
+        """Do nothing, because every write is stored at once."""
 
     async def recall_ids(self) -> None:
         """Do nothing, because :meth:`clear` is meant to start the ids over."""

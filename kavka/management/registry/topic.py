@@ -6,6 +6,10 @@ elsewhere. A successful writer has therefore seen all earlier writes, without a 
 registry. A rejected write leaves nothing in the topic, so the topic stays valid when it is
 compacted, or when a copy gives its records different offsets.
 
+A write that has timed out can still take effect: it may be in the leader's log beyond the high
+watermark, or its request may be on its way. The log end offset reveals the first, whichever
+registry wrote it. Any later record fences the second, because that moves the log end.
+
 The leader adds a header with the cluster id to each record. If the last record lacks that header,
 another registry or a mirror is writing to the topic, and this registry becomes read-only. The
 exception is the last record that a whole restore has written, which the restore has marked.
@@ -21,14 +25,14 @@ import msgspec
 
 from kavka.client.admin.configs import ConfigResource, describe_configs
 from kavka.client.admin.groups import list_groups
-from kavka.client.admin.offsets import list_offsets
+from kavka.client.admin.offsets import Offset, list_offsets
 from kavka.client.admin.topics import NewTopic, Topic, create_topics, describe_topics
 from kavka.client.connection import RETRIABLE_ERRORS, ClusterClient
 from kavka.client.consumer.fetcher import fetch
 from kavka.client.errors import error_for_code, unwrap
 from kavka.management.registry.errors import Code, RegistryError
 from kavka.management.registry.highest_ids import HighestIds
-from kavka.management.registry.records import Record
+from kavka.management.registry.records import NO_CHANGE, Record
 from kavka.management.registry.state import DEFAULT_LEVEL, State
 from kavka.management.registry.store import OutcomeUnknown, TemporaryFailure
 from kavka.management.store import Store
@@ -87,6 +91,8 @@ class TopicStore:
         self._replication_factor = replication_factor
         self._default_level = default_level
         self._leader = -1
+        self._log_end = 0  # the leader's, at the last sync
+        self._unanswered_at: Hashable = None  # the position of the last append without a response
         self._start_over("")
 
     def _start_over(self, topic_id: str) -> None:
@@ -105,15 +111,17 @@ class TopicStore:
     def position(self) -> tuple[str, int]:
         return self._topic_id, self._offset
 
+    @property
+    def has_unconfirmed_write(self) -> bool:
+        is_unreplicated = self._log_end > self._offset and not self.is_foreign
+        return is_unreplicated or self._unanswered_at == self.position
+
     # -- reading --------------------------------------------------------------------------------
 
     async def sync(self) -> None:
         with _store_errors():
             partitions = await self._find_topic()
-            # Unlike Fetch, ListOffsets fails until a new leader's high watermark has caught up, so
-            # it never returns an outdated end offset.
-            offsets = await list_offsets(self._reader, {_PARTITION: LATEST}, committed=True)
-            end = unwrap(offsets, _PARTITION)
+            end = await self._find_end()
             if end.offset < self._offset:
                 if end.leader_epoch < self._leader_epoch:
                     raise KafkaError(ErrorCode.FENCED_LEADER_EPOCH, "its leader is out of date")
@@ -127,6 +135,17 @@ class TopicStore:
             if self.is_foreign:
                 await self._accept_restore()
             self.is_loaded = True
+
+    async def _find_end(self) -> Offset:
+        """Note the leader's log end offset, and return the end of the committed records."""
+        latest = {_PARTITION: LATEST}
+        log_end = unwrap(await list_offsets(self._reader, latest, unreplicated=True), _PARTITION)
+        self._log_end = log_end.offset
+        if log_end.offset == self._offset:
+            return log_end
+        # Unlike Fetch, this fails until a new leader's high watermark has caught up, so it never
+        # returns an outdated end offset.
+        return unwrap(await list_offsets(self._reader, latest, committed=True), _PARTITION)
 
     async def _accept_restore(self) -> None:
         """Take the topic over, if it ends where a whole restore has left it."""
@@ -229,15 +248,9 @@ class TopicStore:
                     'the body {"mode": "READWRITE"}',
                 )
             await self._require_compaction()
-            request = AppendSchemasRequest(
-                topic_id=urlsafe_b64decode(f"{topic_id}==") or ZERO_UUID,
-                expected_offset=offset,
-                timeout_ms=_APPEND_TIMEOUT_MS,
-                records=[SchemaRecord(key=each.key, value=each.value) for each in records],
-            )
             # Set before sending, because a concurrent sync may read the records at any time.
             self._unconfirmed = dict(enumerate(records, offset))
-            if not await self._send(request):
+            if not await self._send(records, topic_id, offset):
                 return False
         written = State()
         for each in records:
@@ -249,9 +262,24 @@ class TopicStore:
     def has_landed(self) -> bool:
         return self._unconfirmed == {}
 
-    async def _send(self, request: AppendSchemasRequest) -> bool:
+    async def fence_lost_write(self) -> None:
+        if self._unanswered_at == self.position:
+            with _store_errors(), suppress(OutcomeUnknown):  # the next sync shows the outcome
+                await self._send([NO_CHANGE], *self.position)
+
+    async def _send(self, records: Sequence[Record], topic_id: str, offset: int) -> bool:
+        request = AppendSchemasRequest(
+            topic_id=urlsafe_b64decode(f"{topic_id}==") or ZERO_UUID,
+            expected_offset=offset,
+            timeout_ms=_APPEND_TIMEOUT_MS,
+            records=[SchemaRecord(key=each.key, value=each.value) for each in records],
+        )
         try:
-            response = await self._writer.send(request, AppendSchemasResponse, self._leader)
+            try:
+                response = await self._writer.send(request, AppendSchemasResponse, self._leader)
+            except BaseException:  # also the cancellation at a request's deadline
+                self._unanswered_at = topic_id, offset
+                raise
             if response.error_code not in (ErrorCode.NONE, ErrorCode.INVALID_UPDATE_VERSION):
                 raise error_for_code(response.error_code)
         except (KafkaError, BrokerUnavailable) as error:
