@@ -1,9 +1,10 @@
 """DeleteRecords (21): advance the log start offset. The segments below it are deleted soon.
 
 The leader advances its log start offset immediately, and the followers do so on their next fetch.
-The response waits for all live replicas, so that the deleted records cannot reappear after a leader
-change. It also waits for the leader's checkpoint, so that they cannot reappear after a crash. If
-the disk has no room for the checkpoint, the request succeeds anyway, because it frees space.
+The response waits for the replicas that are alive or may be elected, so that the deleted records
+cannot reappear after a leader change. It also waits for the leader's checkpoint, so that they
+cannot reappear after a crash. If the disk has no room for the checkpoint, the request succeeds
+anyway, because it frees space.
 
 An offset of -1 in the request stands for the high watermark.
 
@@ -130,7 +131,7 @@ class PartitionDeletion:
     def is_done(self, metadata: MetadataCache) -> bool:
         """Return whether the deletion is complete or has failed, and update the partition's result.
 
-        The deletion is complete once all live replicas have advanced their log start offset.
+        The deletion is complete once the partition's low watermark has reached the target.
         """
         partition_result = self._result
         try:
@@ -149,7 +150,7 @@ class PartitionDeletion:
 
 
 class DelayedDeleteRecords(DelayedOperation):
-    """A DeleteRecords request waiting in the purgatory for the live followers."""
+    """A DeleteRecords request waiting in the purgatory for the followers."""
 
     __slots__ = ("_deletions", "_metadata", "_pending", "_response")
 

@@ -26,6 +26,7 @@ class FakeLog:
         )
         self.topic_id = ZERO_UUID
         self.log_start_offset = 0
+        self.deleted_before = 0
         self.log_end_offset = 0
         self.recovery_point = 0
         self.high_watermark = 0
@@ -40,7 +41,7 @@ class FakeLog:
             self.high_watermark = min(offset, self.log_end_offset)
 
     def increment_log_start_offset(self, offset: int) -> None:
-        self.log_start_offset = max(offset, self.log_start_offset)
+        self.log_start_offset = self.deleted_before = max(offset, self.log_start_offset)
 
     def append_as_leader(self, batches: object, epoch: int, origin: object) -> AppendInfo:
         self.log_end_offset += 1
