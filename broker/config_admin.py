@@ -383,7 +383,8 @@ class ConfigAdmin:
         configs = None
         if name in self._metadata.topics:
             describer = ConfigDescriber(self._config, self._node_id, self._metadata, self._store)
-            entries = describer.topic_entries(await describer.topic_overrides(name))
+            overrides = await describer.topic_overrides(name)
+            entries = describer.topic_entries(overrides, describer.replicas_of(name))
             configs = {each.name: each.value for each in entries}
         problem = dead_letters.name_problem(name, self._config.get_str(dead_letters.PREFIX))
         problem = problem or dead_letters.topic_problem(

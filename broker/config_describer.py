@@ -12,6 +12,7 @@ from kavka.config import dynamic, topic
 from kavka.config.limits import (
     GROUP_CONFIG_ID_CHARACTERS_MAX,
 )
+from kavka.config.min_isr import MIN_ISR, effective_min_isr
 from kavka.config.options import (
     BROKER_OPTIONS,
     DYNAMIC_ONLY_OPTIONS,
@@ -94,10 +95,22 @@ class ConfigDescriber:
             return self._store.topic_overrides(name)
         return await self._describe("topics", name)
 
+    def replicas_of(self, name: str) -> int:
+        """Return the largest number of replicas among a topic's partitions."""
+        found = self._metadata.topics.get(name)
+        if found is None:
+            return 0
+        return max((len(each.replicas) for each in found.partitions.values()), default=0)
+
     def topic_entries(
-        self, overrides: Mapping[str, str], *, complete: bool = False, only: Collection[str] = ()
+        self,
+        overrides: Mapping[str, str],
+        replicas: int,
+        *,
+        complete: bool = False,
+        only: Collection[str] = (),
     ) -> list[ConfigEntry]:
-        """Return the configs of a topic, given the configs that are set on the topic itself.
+        """Return the configs of a topic, given those that are set on it, and its ``replicas``.
 
         If ``complete`` is true, the result includes the configs that the ``compatibility`` setting
         hides. If ``only`` is not empty, just the configs that it names are computed, which saves
@@ -113,6 +126,7 @@ class ConfigDescriber:
             if option.name in values
             and (option.name != topic.INTERNAL_SEGMENT_BYTES or option.name in overrides)
         )
+        entries = (_with_default_min_isr(entry, replicas) for entry in entries)
         # A value that has been set is never hidden, or a tool that copies or replaces all configs
         # would lose it.
         return [
@@ -197,7 +211,8 @@ class ConfigDescriber:
         config = self._config
         given = {**config.static, **config.dynamic_default, **config.dynamic_broker}
         shown.extend(key for key in given if key not in BROKER_OPTIONS)
-        return [self._broker_entry(key) for key in shown]
+        replicas = config.get_int("default.replication.factor")
+        return [_with_default_min_isr(self._broker_entry(key), replicas) for key in shown]
 
     def _broker_entry(self, name: str) -> ConfigEntry:
         option = DYNAMIC_ONLY_OPTIONS.get(name) or option_of(name)
@@ -270,6 +285,17 @@ class ConfigDescriber:
                 return await self._store.describe(entity_type, name)
         except StoreError as error:
             raise store_failure(error) from None
+
+
+def _with_default_min_isr(entry: ConfigEntry, replicas: int) -> ConfigEntry:
+    """Give ``min.insync.replicas`` its default for ``replicas``, because tools expect a number."""
+    if entry.name != MIN_ISR:
+        return entry
+    if any(each.source is ConfigSource.DEFAULT_CONFIG for each in entry.synonyms):
+        return entry  # the default does not depend on the replicas
+    default = str(effective_min_isr(None, replicas))
+    synonym = ConfigSynonym(MIN_ISR, default, ConfigSource.DEFAULT_CONFIG)
+    return entry._replace(value=entry.value or default, synonyms=[*entry.synonyms, synonym])
 
 
 def _source(synonyms: Sequence[ConfigSynonym]) -> ConfigSource:

@@ -29,12 +29,16 @@ _DEFAULTS: Final[dict[str, Value]] = {
 _STANDALONE_DEFAULTS: Final[dict[str, Value]] = {
     "broker.id": 1,
     "default.replication.factor": 1,
+    "min.insync.replicas": 1,
     "offsets.topic.replication.factor": 1,
     "transaction.state.log.replication.factor": 1,
     "transaction.state.log.min.isr": 1,
     "share.coordinator.state.topic.replication.factor": 1,
     "share.coordinator.state.topic.min.isr": 1,
 }
+
+# Kafka's leaders use 1, and its controller may not say which replicas a reassignment is adding.
+_FIXED_PROTOCOL_DEFAULTS: Final[dict[str, Value]] = {"min.insync.replicas": 1}
 
 # Before Kafka 4, timestamps could be arbitrarily far in the future.
 _PRE_4_DEFAULTS: Final[dict[str, Value]] = {"log.message.timestamp.after.max.ms": LONG_MAX}
@@ -69,6 +73,8 @@ class BrokerConfig(BrokerValues):
             self.defaults.update(kafka_defaults.DEFAULTS)
         if not self.static.get("zookeeper.connect"):
             self.defaults.update(_STANDALONE_DEFAULTS)
+        if self.has_fixed_protocol:
+            self.defaults.update(_FIXED_PROTOCOL_DEFAULTS)
         compatibility = self.static.get("compatibility", "latest").strip()
         self.defaults.update(_COMPATIBILITY_DEFAULTS.get(compatibility, {}))
         self.defaults.update(profiles.defaults_of(self.static, self.defaults))

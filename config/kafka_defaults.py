@@ -13,6 +13,7 @@ DEFAULTS: Final[Mapping[str, Value]] = {
     "log.retention.hours": 168,
     "max.connections.per.ip": INT_MAX,
     "message.max.bytes": 1048588,
+    "min.insync.replicas": 1,
     "num.partitions": 1,
 }
 """The defaults that ``kafka.defaults=true`` selects.

@@ -108,8 +108,9 @@ _ROWS: Final[tuple[_Row, ...]] = (
      "Minimum fraction of a log that must be uncompacted before compaction starts."),
     ("min.compaction.lag.ms", LONG, 0, AT_LEAST_0, MEDIUM, "log.cleaner.min.compaction.lag.ms",
      "Minimum age of a record before compaction can remove it."),
-    ("min.insync.replicas", INT, 1, AT_LEAST_1, MEDIUM, "min.insync.replicas",
-     "Minimum ISR size, including the leader, for a write with acks=all to succeed."),
+    ("min.insync.replicas", INT, None, AT_LEAST_1, MEDIUM, "min.insync.replicas",
+     "Minimum ISR size, including the leader, for a write with acks=all to succeed. If it is set "
+     "nowhere, it is 2 for a partition with three or more replicas, and otherwise 1."),
     ("preallocate", BOOLEAN, False, None, MEDIUM, "log.preallocate",
      "Preallocate disk space for each new segment."),
     ("retention.bytes", LONG, -1, None, MEDIUM, "log.retention.bytes",
@@ -315,7 +316,7 @@ class TopicConfig:
     message_timestamp_type: str
     min_cleanable_dirty_ratio: float
     min_compaction_lag_ms: int
-    min_insync_replicas: int
+    min_insync_replicas: int | None  # None if it follows the number of replicas
     preallocate: bool
     remote_copy_lag_bytes: int
     remote_copy_lag_ms: int

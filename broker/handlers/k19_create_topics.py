@@ -146,7 +146,9 @@ def _result(broker: "Broker", request: "Request", outcome: CreatedTopic) -> Crea
                 config_source=entry.source,
                 is_sensitive=entry.sensitive,
             )
-            for entry in broker.config_describer.topic_entries(outcome.configs)
+            for entry in broker.config_describer.topic_entries(
+                outcome.configs, outcome.replication_factor
+            )
         ]
     return result
 

@@ -149,7 +149,9 @@ async def _entries(
     if kind is ConfigResourceType.TOPIC:
         # The console's topic list must not wait for ZooKeeper.
         overrides = await describer.topic_overrides(name, cached=is_batch and is_console)
-        return lambda: describer.topic_entries(overrides, complete=is_console, only=keys)
+        return lambda: describer.topic_entries(
+            overrides, describer.replicas_of(name), complete=is_console, only=keys
+        )
     if kind is ConfigResourceType.GROUP:
         entries = await describer.describe_group(name)
         return lambda: entries

@@ -14,6 +14,7 @@ from random import Random
 from typing import Final, NamedTuple
 
 from kavka.config.broker import BrokerConfig
+from kavka.config.min_isr import MIN_ISR, effective_min_isr
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import NO_LEADER, TopicPartition
 from kavka.replication import deleted_epochs, znodes
@@ -479,7 +480,7 @@ class ActiveController:
         ordered += [path for path in last if path in found]
         await self.write_in_parts([Delete(path) for path in ordered])
 
-    async def _elr_minimums(self, topics: Iterable[str]) -> dict[str, int]:
+    async def _elr_minimums(self, topics: Iterable[str]) -> dict[str, int | None]:
         """Return each topic's ``min.insync.replicas``, for computing the ELR.
 
         If the cluster may include Apache Kafka brokers, return 0 for every topic, which disables
@@ -490,15 +491,14 @@ class ActiveController:
             return dict.fromkeys(topics, 0)
         return await self.min_isrs(topics)
 
-    async def min_isrs(self, topics: Iterable[str]) -> dict[str, int]:
-        """Return each topic's ``min.insync.replicas``."""
+    async def min_isrs(self, topics: Iterable[str]) -> dict[str, int | None]:
+        """Return each topic's ``min.insync.replicas``, or None where it is not set."""
         ids = {topic: self.cluster.topics[topic].topic_id for topic in topics}
         await self.override_store.load_topics(ids)
-        name = "min.insync.replicas"
-        default = self.config.get_int(name)
-        found: dict[str, int] = {}
+        default = self.config.get_optional_int(MIN_ISR)
+        found: dict[str, int | None] = {}
         for topic in ids:
-            text = self.override_store.topic_overrides(topic).get(name, "").strip()
+            text = self.override_store.topic_overrides(topic).get(MIN_ISR, "").strip()
             found[topic] = int(text) if text.isdecimal() else default
         return found
 
@@ -519,7 +519,10 @@ class ActiveController:
 
 
 def _next_state(
-    partition: ControllerPartition, choice: ElectionResult, min_isr: int, controller_epoch: int
+    partition: ControllerPartition,
+    choice: ElectionResult,
+    min_isr: int | None,
+    controller_epoch: int,
 ) -> StateNode:
     """Return the partition state to write for an election result."""
     before = partition.state
@@ -535,7 +538,7 @@ def _next_state(
             for replica in before.complete
             if replica in partition.replicas and replica not in choice.barred
         )
-    minimum = min(min_isr, len(partition.origin))
+    minimum = effective_min_isr(min_isr, len(partition.origin))
     # Only a leader clears the ELR, and waits for its members until then. The leader that is chosen
     # here may be dead already.
     kept = tuple(r for r in before.eligible if r in complete and r not in choice.isr)

@@ -11,6 +11,7 @@ A plan is handled in parts, and each step is written for all partitions of a par
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from kavka.config.min_isr import effective_min_isr
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
@@ -172,10 +173,8 @@ class ReassignmentManager:
             if (unwanted := set(self._cluster.get(tp).adding) - set(target))
         }
         min_isrs = await self._controller.min_isrs({tp.topic for tp in dropped})
-        minimums = {
-            tp: min(min_isrs[tp.topic], len(self._cluster.get(tp).origin), len(targets[tp]))
-            for tp in dropped
-        }
+        factors = {tp: min(len(self._cluster.get(tp).origin), len(targets[tp])) for tp in dropped}
+        minimums = {tp: effective_min_isr(min_isrs[tp.topic], factors[tp]) for tp in dropped}
         outcomes = await self._leadership.drop_replicas(dropped, minimums, batch)
         origins = {tp: self._cluster.get(tp).origin for tp in targets if outcomes.get(tp) is None}
         outcomes |= await self._assign(

@@ -233,7 +233,12 @@ def test_a_leader_that_was_frozen_but_not_replaced_is_not_absent(no_bounds):
 
 
 def test_a_first_copy_continues_when_its_upgraded_leader_compacts():
-    cluster = compacted(DAY_MS, fast_failover_enable="false", zookeeper_session_timeout_ms="2000")
+    cluster = compacted(
+        DAY_MS,
+        fast_failover_enable="false",
+        zookeeper_session_timeout_ms="2000",
+        min_insync_replicas="1",
+    )
     cluster.nodes[1].process.broker.logs.cleaner.uncleanable[TP] = "it is busy"
     delete_key(cluster)
     upgrade(cluster, 1)
@@ -339,7 +344,7 @@ def test_a_marker_that_is_compacted_during_a_replacement_is_noticed(monkeypatch)
 
 
 def test_a_transaction_that_is_open_in_the_leaders_log_too_causes_one_copy_at_most():
-    cluster = compacted()
+    cluster = compacted(min_insync_replicas="1")
     kill(cluster, 3, 2)
     append(cluster, (b"txn", b"value"), base_sequence=0, **TRANSACTION)
     cluster.log(1).producers.clear(cluster.log(1).log_end_offset)  # as after a lost snapshot

@@ -45,6 +45,8 @@ def values(cluster):
 
 def written(*, copied=4, **settings):
     """Return a stopped cluster whose followers were killed after ``copied`` batches."""
+    if copied < len(WRITTEN):  # the leader acknowledges the others alone
+        settings["min_insync_replicas"] = "1"
     cluster = Cluster(
         log_retention_ms="-1",
         log_retention_check_interval_ms="500",

@@ -77,7 +77,11 @@ def test_a_deleted_topic_does_not_reappear_after_a_power_loss() -> None:
 
 
 def test_a_delayed_fetch_gets_a_storage_error_for_unreadable_encrypted_records(monkeypatch) -> None:
-    cluster = Cluster(log_encryption_enable="true", log_encryption_key_location=encryption.ONE)
+    cluster = Cluster(
+        log_encryption_enable="true",
+        log_encryption_key_location=encryption.ONE,
+        min_insync_replicas="1",
+    )
     for number in (2, 3):
         cluster.nodes[number].kill(power=False)
     cluster.wait(lambda: cluster.isr() == {1})

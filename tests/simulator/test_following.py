@@ -463,7 +463,7 @@ def test_a_leader_that_restarts_quickly_after_a_power_loss_gives_up_leadership(s
 def test_a_sole_replica_with_synchronous_flush_survives_a_power_loss(
     seed: int,
 ) -> None:
-    cluster = Cluster(log_flush_interval_messages="1")
+    cluster = Cluster(log_flush_interval_messages="1", min_insync_replicas="1")
     for number in (2, 3):
         cluster.nodes[number].kill(power=False)
     cluster.wait(lambda: cluster.isr() == {1})

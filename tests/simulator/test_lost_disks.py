@@ -37,7 +37,7 @@ def elect_unclean(cluster: Cluster) -> None:
 
 def only_the_leader_in_sync(**settings: str) -> Cluster:
     """Return a stopped cluster: broker 2 has some records, 3 has all, and only 1 may lead."""
-    cluster = Cluster(**settings)
+    cluster = Cluster(min_insync_replicas="1", **settings)
     produce(cluster, 10)
     kill(cluster, 2)
     produce(cluster, RECORDS - 10)

@@ -54,7 +54,7 @@ def test_a_killed_leader_is_replaced_from_another_machine() -> None:
 
 
 def test_a_broker_hands_over_within_its_machine_if_it_must() -> None:
-    cluster = Cluster(machines="aab")
+    cluster = Cluster(machines="aab", min_insync_replicas="1")
     stop(cluster, 3)
     stop(cluster, 1)
     assert cluster.produce(b"record", to=2) is ErrorCode.NONE
@@ -62,7 +62,7 @@ def test_a_broker_hands_over_within_its_machine_if_it_must() -> None:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_stopping_machine_moves_each_leadership_once(seed, caplog) -> None:
-    cluster = Cluster(machines="aabaac", seed=seed, **DEFAULTS)
+    cluster = Cluster(machines="aabaac", seed=seed, min_insync_replicas="1", **DEFAULTS)
     cluster.nodes[1].process.loop.start(cluster.nodes[1].process.stop())
     cluster.wait(lambda: state(cluster).leader != 1)  # the other requests may arrive later
     assert state(cluster).leader == 3

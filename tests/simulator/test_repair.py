@@ -231,7 +231,7 @@ def test_a_rebuild_without_the_deleted_records_does_not_hide_the_next_missing_se
 
 
 def test_a_rebuild_begins_at_the_compressed_old_message_that_holds_the_start_offset():
-    cluster = Cluster(log_retention_ms="-1", log_segment_bytes="1048576")
+    cluster = Cluster(log_retention_ms="-1", log_segment_bytes="1048576", min_insync_replicas="1")
     for first in range(0, 90, 5):
         if first % 30 == 0:
             roll_all(cluster)

@@ -79,7 +79,7 @@ def test_a_long_absence_needs_no_copy_if_no_tombstone_was_missed():
 
 
 def test_a_returning_follower_repairs_its_leader_before_its_log_is_replaced():
-    cluster = compacted()
+    cluster = compacted(min_insync_replicas="1")
     miss_tombstone(cluster, 2, 3)
     spoil(cluster, 1, KEYS[5])
     start(cluster, 3)
@@ -88,7 +88,7 @@ def test_a_returning_follower_repairs_its_leader_before_its_log_is_replaced():
 
 @pytest.mark.parametrize("is_replayed", [True, False])
 def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is_replayed):
-    cluster = compacted()
+    cluster = compacted(min_insync_replicas="1")
     for pair in (b"gone", b"<deleted>"), (b"last", b"<between>"), (b"gone", b"<deleted>"):
         append(cluster, pair)
     pass_time(cluster, 6)
@@ -110,7 +110,7 @@ def test_a_leader_takes_only_its_damaged_batch_from_a_less_compacted_follower(is
 def test_a_batch_with_a_damaged_crc_is_taken_from_an_outdated_follower(is_encrypted):
     """The follower is behind, so its whole log cannot replace the leader's."""
     key = {"log_encryption_enable": "true", "log_encryption_key_location": encryption.ONE}
-    cluster = compacted(**(key if is_encrypted else {}))
+    cluster = compacted(min_insync_replicas="1", **(key if is_encrypted else {}))
     between = cluster.log(1).log_end_offset + 1
     for pair in (b"gone", b"<deleted>"), (b"last", b"<between>"), (b"gone", b"<deleted>"):
         append(cluster, pair)
@@ -217,7 +217,7 @@ def test_compaction_does_not_explain_a_segments_lost_end(is_cut, starts):
 
 @pytest.mark.parametrize("has_room", [True, False])
 def test_a_follower_keeps_its_log_and_says_so_while_no_peer_can_replace_it(has_room, monkeypatch):
-    cluster = compacted()
+    cluster = compacted(min_insync_replicas="1")
     miss_tombstone(cluster, 2, 3)
     await_cleaner(cluster)
     spoil(cluster, 1, b"<neighbour>")  # the follower's batch has the deleted key too
@@ -314,7 +314,7 @@ def test_a_missed_tombstone_is_noticed_whatever_the_leader_has_been_through(lead
 
 
 def test_a_tombstone_is_not_missed_at_offsets_that_an_unclean_election_reused():
-    cluster = compacted(unclean_leader_election_enable="true")
+    cluster = compacted(unclean_leader_election_enable="true", min_insync_replicas="1")
     kill(cluster, 3, 2)
     churn(cluster, 16)
     kill(cluster, 1)

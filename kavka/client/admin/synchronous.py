@@ -7,14 +7,12 @@ That is no setting of its own: it holds while a topic has no more replicas than 
 from collections.abc import Iterable
 from typing import Final
 
-from kavka.client.admin.configs import ConfigResource, describe_configs
+from kavka.client.admin.min_isr import configured_min_isrs
 from kavka.client.admin.topic_lists import replicates_synchronously
 from kavka.client.connection import ClusterClient
 from kavka.placement.disk_layout import ReplicaMove
-from kavka.protocol.errors import KafkaError
 from kavka.runtime.texts import tr
 
-_MIN_ISR: Final = "min.insync.replicas"
 _NAMES_MAX: Final = 10
 
 
@@ -23,7 +21,7 @@ async def describe_switches(cluster: ClusterClient, moves: Iterable[ReplicaMove]
     resized = [move for move in moves if len(move.before) != len(move.after)]
     if not resized:
         return []
-    minimums = await _min_isrs(cluster, {move.tp.topic for move in resized})
+    minimums = await configured_min_isrs(cluster, {move.tp.topic for move in resized})
     turned_on: set[str] = set()
     turned_off: set[str] = set()
     for move in resized:
@@ -52,18 +50,6 @@ async def describe_switches(cluster: ClusterClient, moves: Iterable[ReplicaMove]
             )
         )
     return warnings
-
-
-async def _min_isrs(cluster: ClusterClient, topics: set[str]) -> dict[str, int]:
-    """Return ``min.insync.replicas`` of those topics whose configs the user may read."""
-    described = await describe_configs(cluster, ConfigResource.TOPIC, topics, only=[_MIN_ISR])
-    return {
-        topic: int(each.value)
-        for topic, settings in described.items()
-        if not isinstance(settings, KafkaError)
-        for each in settings
-        if each.name == _MIN_ISR and each.value
-    }
 
 
 def _names(topics: set[str]) -> str:

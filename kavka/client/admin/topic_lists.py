@@ -14,6 +14,7 @@ from kavka.client.connection import ClusterClient
 from kavka.client.csv_cells import as_cell, json_cell
 from kavka.client.csv_tables import Layout, Table, TableError, Warn, whole_number
 from kavka.config import text_files
+from kavka.config.min_isr import MIN_ISR, effective_min_isr
 from kavka.config.topic import TOPIC_OPTIONS
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.protocol.topics import topic_name_problem
@@ -24,7 +25,6 @@ Format = Literal["csv", "json", "yaml"]
 
 _OVERRIDE: Final = "DYNAMIC_TOPIC_CONFIG"
 _RETENTION: Final = "retention.ms"
-_MIN_ISR: Final = "min.insync.replicas"
 _FLUSH: Final = "flush.messages"
 _FIELD: Final = re.compile(r" - at `\$\.?(.*)`")
 _YAML_START: Final = re.compile(r"(?:#.*+\s*+)*+(?:-|---)\s")  # after any comments
@@ -54,9 +54,9 @@ _LAYOUT: Final = Layout(TopicDefinition.__struct_fields__, required=("name",))
 _NUMBER_COLUMNS: Final = ("partitions", "replicas", "retention_ms")
 
 
-def replicates_synchronously(replicas: int, min_isr: int) -> bool:
+def replicates_synchronously(replicas: int, min_isr: int | None) -> bool:
     """Return whether a topic has several replicas and ``acks=all`` writes need all of them."""
-    return 1 < replicas <= min_isr
+    return replicas > 1 and effective_min_isr(min_isr, replicas) == replicas
 
 
 async def topic_definitions(cluster: ClusterClient) -> list[TopicDefinition]:
@@ -83,9 +83,9 @@ def _set_overrides(topic: TopicDefinition, configs: dict[str, str]) -> None:
     if _RETENTION in configs:
         topic.retention_ms = int(configs.pop(_RETENTION))
     is_replicated = topic.replicas != 1
-    topic.synchronous_replication = is_replicated and configs.get(_MIN_ISR) == str(topic.replicas)
+    topic.synchronous_replication = is_replicated and configs.get(MIN_ISR) == str(topic.replicas)
     if topic.synchronous_replication:
-        del configs[_MIN_ISR]
+        del configs[MIN_ISR]
     topic.synchronous_flush = configs.get(_FLUSH) == "1"
     if topic.synchronous_flush:
         del configs[_FLUSH]

@@ -7,7 +7,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
-from kavka.client.admin.configs import ConfigResource, describe_configs
+from kavka.client.admin.configs import ConfigResource
 from kavka.client.admin.metadata_views import (
     Views,
     controller_view,
@@ -15,6 +15,7 @@ from kavka.client.admin.metadata_views import (
     read_views,
     reconcile,
 )
+from kavka.client.admin.min_isr import configured_min_isrs
 from kavka.client.admin.statistics import request_report
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
@@ -41,7 +42,6 @@ from kavka.wire_client import BrokerUnavailable
 
 _KAVKA_SETTING: Final = "management.alarm.command"  # every release with health reports has it
 _NO_FAILURES: Final = (ErrorCode.CLUSTER_AUTHORIZATION_FAILED, ErrorCode.UNSUPPORTED_VERSION)
-_MIN_ISR: Final = "min.insync.replicas"
 _PROPAGATION_SECONDS: Final = 2.0
 # risks.py and clocks.py run these checks with this machine's certificates and clock included, and
 # with the settings of brokers that do not report them.
@@ -207,14 +207,9 @@ async def _collect_facts(
         )
     ]
     try:
-        settings = await describe_configs(cluster, ConfigResource.TOPIC, degraded, only=[_MIN_ISR])
+        min_isr = await configured_min_isrs(cluster, degraded)
     except KafkaError, BrokerUnavailable:
-        settings = {}
-    min_isr = {
-        name: int(found[0].value)
-        for name, found in settings.items()
-        if not isinstance(found, KafkaError) and found and found[0].value
-    }
+        min_isr = {}
     controller = None if metadata.controller_id < 0 else metadata.controller_id
     return Facts(controller, [each.node_id for each in metadata.brokers], reports, topics, min_isr)
 

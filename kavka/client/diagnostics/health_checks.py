@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from kavka.client.admin.metadata_views import merge
 from kavka.client.admin.topics import Partition, Topic
 from kavka.client.diagnostics.checks import format_list, format_number
+from kavka.config.min_isr import effective_min_isr
 from kavka.config.profiles import PUBLIC
 from kavka.protocol.messages.k30007_describe_health import (
     DescribeHealthResponse,
@@ -57,7 +58,7 @@ class Facts(NamedTuple):
     registered: Collection[int]  # the brokers in the metadata
     reports: Reports
     topics: Collection[Topic]
-    min_isr: Mapping[str, int]  # by topic; needed only for topics with replicas outside the ISR
+    min_isr: Mapping[str, int | None]  # as configured, for the topics with replicas outside the ISR
     console_problems: Mapping[Kind, list[str]] = MappingProxyType({})  # with their details
 
 
@@ -398,10 +399,16 @@ class IsrTargets:
             for short in report.short_isrs
         }
 
-    def minimum(self, topic: str, partition: Partition) -> int | None:
-        """Return the effective ``min.insync.replicas``, if the leader has reported it."""
+    def minimum(
+        self, topic: str, partition: Partition, configured: Mapping[str, int | None]
+    ) -> int | None:
+        """Return the minimum ISR, from the leader's report or else ``configured``, if known."""
         short = self._reported.get((partition.leader, topic, partition.index))
-        return short.min_isr if short and short.min_isr else None
+        if short and short.min_isr:
+            return short.min_isr
+        if topic not in configured:
+            return None
+        return effective_min_isr(configured[topic], self.expected(topic, partition))
 
     def expected(self, topic: str, partition: Partition) -> int:
         """Return the size of a healthy ISR."""
@@ -460,7 +467,6 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
     responding = facts.reports
     targets = IsrTargets(facts.reports)
     for topic in facts.topics:
-        configured = facts.min_isr.get(topic.name)
         for each in topic.partitions:
             in_sync = sum(node in responding and node not in each.offline for node in each.isr)
             is_offline = each.leader not in responding or each.leader in each.offline
@@ -473,7 +479,7 @@ def _classify(facts: Facts, full: Collection[int]) -> _Partitions:
             if is_offline:
                 found.add_offline(name, each, responding)
             elif is_short:
-                min_isr = targets.minimum(topic.name, each) or configured
+                min_isr = targets.minimum(topic.name, each, facts.min_isr)
                 found.add_short(name, in_sync, min_isr, is_full=is_full)
             else:
                 found.blocked.append(name)

@@ -4,13 +4,14 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from datetime import UTC, datetime
 
-from kavka.client.admin.configs import ConfigResource, describe_configs
+from kavka.client.admin.min_isr import configured_min_isrs
 from kavka.client.admin.replication_factor import configured_values
 from kavka.client.connection import ClusterClient
 from kavka.client.diagnostics.checks import format_list
 from kavka.client.diagnostics.damage import describe_range
 from kavka.client.diagnostics.findings import Finding
 from kavka.client.diagnostics.health_checks import Reports, current_reports
+from kavka.config.min_isr import effective_min_isr
 from kavka.placement.machines import failure_units
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k03_metadata import MetadataResponse
@@ -95,28 +96,27 @@ async def check_machine_loss(
 ) -> list[Finding]:
     """Report the topics that stop taking writes if a machine with several replicas fails."""
     units = failure_units({n: each.machine or None for n, each in current_reports(reports).items()})
-    survivors: defaultdict[str, list[int]] = defaultdict(list)
+    exposed: defaultdict[str, set[tuple[int, int]]] = defaultdict(set)  # replicas, and those lost
     for topic in metadata.topics:
         for partition in topic.partitions:
             machines = Counter(units.get(node, node) for node in partition.replica_nodes)
             lost = max(machines.values(), default=0)
             if lost > 1:
-                survivors[topic.name or ""].append(machines.total() - lost)
-    if not survivors:
+                exposed[topic.name or ""].add((machines.total(), lost))
+    if not exposed:
         return []
     try:
-        described = await describe_configs(
-            cluster, ConfigResource.TOPIC, list(survivors), only=["min.insync.replicas"]
-        )
+        configured = await configured_min_isrs(cluster, exposed)
     except KafkaError, BrokerUnavailable:
-        described = {}
-    required = {
-        name: int(setting.value or 1)
-        for name, settings in described.items()
-        if not isinstance(settings, KafkaError)
-        for setting in settings
-    }
-    blocked = sorted(name for name in survivors if min(survivors[name]) < required.get(name, 1))
+        configured = {}
+    blocked = [
+        name
+        for name in sorted(exposed)
+        if any(
+            replicas - lost < effective_min_isr(configured.get(name, 1), replicas)
+            for replicas, lost in exposed[name]
+        )
+    ]
     if not blocked:
         return []
     detail = f"The loss of one machine would block writes to {format_list(blocked, 5)}"

@@ -15,6 +15,7 @@ from kavka.client.admin.brokers import (
 )
 from kavka.client.admin.capacity import require_no_loss
 from kavka.client.admin.configs import (
+    SOURCES,
     Change,
     ConfigResource,
     Operation,
@@ -24,6 +25,7 @@ from kavka.client.admin.configs import (
 )
 from kavka.client.admin.roles import cluster_operations
 from kavka.client.errors import raise_on_error, unwrap
+from kavka.config.min_isr import MIN_ISR
 from kavka.management.api.models import (
     Failure,
     ListQuery,
@@ -181,7 +183,10 @@ async def settings_of(call: Call, kind: ConfigResource, name: str) -> Settings:
 
 
 async def current_settings(call: Call, *names: str) -> dict[str, str]:
-    """Return those of the named settings that have a value on this console's broker now."""
+    """Return those of the named settings that have a value on this console's broker now.
+
+    The default of ``min.insync.replicas`` is left out, because it depends on a topic's replicas.
+    """
     resource = DescribeConfigsResource(
         resource_type=ConfigResource.BROKER,
         resource_name=str(call.app.broker_id),
@@ -190,7 +195,12 @@ async def current_settings(call: Call, *names: str) -> dict[str, str]:
     request = DescribeConfigsRequest(resources=[resource])
     (result,) = (await call.app.brokers.send(request, DescribeConfigsResponse)).results
     raise_on_error(result.error_code, result.error_message)
-    return {each.name: each.value for each in result.configs if each.value is not None}
+    return {
+        each.name: each.value
+        for each in result.configs
+        if each.value is not None
+        and (each.name, SOURCES.get(each.config_source)) != (MIN_ISR, "DEFAULT_CONFIG")
+    }
 
 
 def changes_of(configs: dict[str, str | None]) -> list[Change]:

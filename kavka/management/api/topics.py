@@ -8,8 +8,9 @@ import msgspec
 
 from kavka.client.admin import dry_runs
 from kavka.client.admin.capacity import rejecting_brokers
-from kavka.client.admin.configs import ConfigResource, alter_configs, describe_configs
+from kavka.client.admin.configs import ConfigResource, Setting, alter_configs, describe_configs
 from kavka.client.admin.dead_letters import dead_letter_prefix
+from kavka.client.admin.min_isr import configured_min_isr
 from kavka.client.admin.topic_lists import replicates_synchronously
 from kavka.client.admin.topics import (
     NewTopic,
@@ -27,6 +28,7 @@ from kavka.client.purge import offsets_to_free_space, purge_topic
 from kavka.client.retention import inherited_limits, magnitude, uneven_retention
 from kavka.config.dead_letters import PREFIX
 from kavka.config.flavours import FLAVOURS
+from kavka.config.min_isr import MIN_ISR
 from kavka.config.option import ConfigError
 from kavka.config.profiles import Profile, check_topic, profile_of, with_flavour
 from kavka.management.api.brokers import (
@@ -61,13 +63,12 @@ if TYPE_CHECKING:
 
 _HOUR_MS: Final = 3_600_000
 _BATCH_MAX: Final = 1_000
-_MIN_ISR: Final = "min.insync.replicas"
 _FLUSH: Final = "flush.messages"
 _SETTING_FIELDS: Final = {
     "cleanup_policy": "cleanup.policy",
     "retention_ms": "retention.ms",
     "retention_bytes": "retention.bytes",
-    "synchronous_replication": _MIN_ISR,
+    "synchronous_replication": MIN_ISR,
     "synchronous_flush": _FLUSH,
 }
 """The name of the topic config from which each of these :class:`TopicRow` fields is derived."""
@@ -161,7 +162,7 @@ async def _add_settings(
         for each in () if isinstance(settings, KafkaError) else settings:
             if each.value is None:
                 continue
-            value = _field_value(row, each.name, each.value)
+            value = _field_value(row, each, each.value)
             # The described value of an inherited setting is that of the broker that responded.
             if limits := inherited_limits(topics[row.name], each, uneven):
                 value = min(limits, key=magnitude)
@@ -169,12 +170,12 @@ async def _add_settings(
             setattr(row, names[each.name], value)
 
 
-def _field_value(row: TopicRow, setting: str, value: str) -> str | int | bool:
-    if setting == _MIN_ISR:
-        return replicates_synchronously(row.replicas, int(value))
-    if setting == _FLUSH:
+def _field_value(row: TopicRow, setting: Setting, value: str) -> str | int | bool:
+    if setting.name == MIN_ISR:
+        return replicates_synchronously(row.replicas, configured_min_isr(setting))
+    if setting.name == _FLUSH:
         return value == "1"
-    return int(value) if setting.startswith("retention.") else value
+    return int(value) if setting.name.startswith("retention.") else value
 
 
 def _sorted_by_setting(rows: list[TopicRow], field: str, *, descending: bool) -> list[TopicRow]:
@@ -246,7 +247,7 @@ class TopicSpec(msgspec.Struct, forbid_unknown_fields=True):
                     tr("Synchronous replication requires at least 2 replicas"),
                     "replicas",
                 )
-            configs[_MIN_ISR] = str(replicas)
+            configs[MIN_ISR] = str(replicas)
         return NewTopic(self.name, self.partitions, replicas, configs)
 
 

@@ -266,7 +266,7 @@ def test_topic_row_equals_kafkas(name: str) -> None:
     ids=lambda option: option.name,
 )
 def test_every_setting_has_a_valid_default_and_a_description(option: Option) -> None:
-    assert option.parse(option.default_text) == option.default
+    assert option.default is None or option.parse(option.default_text) == option.default
     assert option.doc.endswith(".")
     assert option.sensitive is (option.type is ConfigType.PASSWORD)
     assert option.expected
