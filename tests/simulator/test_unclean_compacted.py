@@ -253,7 +253,7 @@ def test_an_outdated_follower_replaces_its_log_with_one_that_ends_in_a_gap():
 
 def test_a_follower_joins_a_leader_whose_log_ends_in_a_gap(failing_copies, monkeypatch):
     """A second election has lost the complete replica. The others have compacted differently."""
-    cluster = compacted(unclean_leader_election_enable="true")
+    cluster = compacted(unclean_leader_election_enable="true", min_insync_replicas="1")
     append(cluster, (b"filler", SUPERSEDED))
     append(cluster, (b"last", b"old"))
     leave_behind(cluster, 3)
@@ -363,7 +363,9 @@ def test_the_source_is_the_leader_because_another_follower_may_not_have_copied(m
 
 
 def test_lost_records_count_even_if_the_leader_has_only_a_gap_there():
-    cluster = compacted(retention_ms=10**8, unclean_leader_election_enable="true")
+    cluster = compacted(
+        retention_ms=10**8, unclean_leader_election_enable="true", min_insync_replicas="1"
+    )
     append(cluster, (b"key", SUPERSEDED))
     leave_behind(cluster, 3)
     append(cluster, (b"key", b"lost"))
