@@ -6,6 +6,7 @@ import pytest
 
 from kavka.config.flavours import FLAVOURS
 from kavka.config.limits import PARTITIONS_PER_TOPIC_MAX
+from kavka.config.min_isr import MIN_ISR, effective_min_isr
 from kavka.config.options import BROKER_OPTIONS
 from kavka.config.profiles import INTERNAL_SASL_SSL, PORTS, PUBLIC_PLAIN, PUBLIC_SASL_SSL
 from tests.manual.blocks import ROOT
@@ -30,7 +31,7 @@ def default(setting):
 def claims():
     small, medium, large = sorted({each.partitions for each in FLAVOURS.values()})
     return [
-        f"`min.insync.replicas` is {default('min.insync.replicas')}.",
+        f"`min.insync.replicas` is {effective_min_isr(default(MIN_ISR), 3)} for three replicas",
         f"deleted after {default('log.retention.hours')} hours",
         f"{PARTITIONS_PER_TOPIC_MAX:,} for each topic",
         f"caps the total at {small:,}, {medium:,} or {large:,}",
