@@ -24,6 +24,7 @@ PARTS = {
     "interruptions": "simulator/test_interruptions",
     "blackouts": "simulator/test_blackouts",
     "simulator": "simulator/",
+    "models": "models/",
     "differential": "differential/",
     "clients": "clients/|copying/|fixture/",
     "console": "chromium/|console/|instances/",

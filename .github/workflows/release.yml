@@ -101,7 +101,7 @@ jobs:
       fail-fast: false
       matrix:
         # The last three include the kills and power losses of real processes.
-        part: [simulator, interruptions, blackouts, retention, upgrade, cluster, console, other]
+        part: [models, simulator, interruptions, blackouts, retention, upgrade, cluster, console, other]
     steps:
       - uses: actions/checkout@v5
         with:

@@ -1,0 +1,1 @@
+"""Promela models of the cluster's protocol, which spin checks exhaustively."""
