@@ -44,13 +44,15 @@ def check(
     model: str | Path,
     *switches: str,
     shortest: bool = False,
+    is_small: bool = False,
     max_depth: int = MAX_DEPTH,
     max_megabytes: int = MAX_MEGABYTES,
 ) -> Result:
     """Search all states of a model in this directory, or up to the first violation.
 
     Each switch, ``NAME`` or ``NAME=VALUE``, defines a macro. With ``shortest``, the search is
-    breadth-first, which needs more memory and finds the shortest counterexample.
+    breadth-first, which needs more memory and finds the shortest counterexample, but allows no
+    ``hidden`` variables. For a search that ``is_small``, gcc's optimizer is skipped.
     """
     defines = [f"-D{switch}" for switch in switches]
     options = ["-DSAFETY", "-DNOFAIR", f"-DMEMLIM={max_megabytes}"]
@@ -60,7 +62,7 @@ def check(
         shutil.copy(MODELS / model, Path(directory, "model.pml"))
         # Without -o2, spin leaves variables that are only printed out of the state.
         _run(directory, "spin", *defines, "-o2", "-a", "model.pml")
-        _run(directory, "gcc", "-O1", "-w", *options, "-o", "pan", "pan.c")
+        _run(directory, "gcc", "-O0" if is_small else "-O1", "-w", *options, "-o", "pan", "pan.c")
         output = _run(directory, "bash", "-c", f"./pan -n -w25 -m{max_depth} && times")
         error = re.search(r"^pan:1: (.*) \(at depth \d+\)$", output, re.MULTILINE)
         if error is None:
