@@ -96,7 +96,7 @@ def test_it_reaches_the_events_that_matter(switches) -> None:
         "FAULTS=2 RECORDS=1 HEAL",
         "FAULTS=3 RECORDS=1",
         "FAULTS=2 RECORDS=2",
-        "FAULTS=2 RECORDS=1 STALE_LEADERS",
+        "FAULTS=1 RECORDS=2 STALE_LEADERS",
     ],
 )
 def test_it_holds_with_all_rules(bounds) -> None:
