@@ -20,7 +20,7 @@ within one transaction:
 The fetches of an ISR member also acknowledge records, which involves no write. A leader therefore
 rejects a fetch if ZooKeeper has shown it a higher number (``FollowerStarts``). That can take long,
 so from the moment that it proposes a process for the ISR, it also ignores the offsets of all
-earlier ones (``Partition.follower_fetched``). A leader can restart within its epoch and forget
+earlier ones (``Partition.ignores_fetch``). A leader can restart within its epoch and forget
 that, so each broker reads all numbers before it registers.
 
 The znodes are never deleted, because a number that starts over could match an earlier process.

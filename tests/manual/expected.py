@@ -436,6 +436,7 @@ echo 'cd() {{ test "$1" = /etc/kavka || builtin cd "$1"; }}' > .exported
             ".venv/bin/python -m tests.simulator.explorer --seconds 300": LONG,
             ".venv/bin/python -m tests.simulator.explorer.hit_rate": LONG,
             ".venv/bin/python -m tests.simulator.blackouts --sample 10": LONG,
+            ".venv/bin/python -m tests.models replication FAULTS=2 HEAL": LONG,
             ".venv/bin/python -m tests.drills --list": LONG,
             ".venv/bin/python -m tests.rehearsal --help": LONG,
             'class SmallRecords(Feature, name="small-records"):': "an excerpt",

@@ -382,7 +382,7 @@ inline copy(p) {
     P.end++
 }
 
-/* partitions/partition.py:Partition.follower_fetched */
+/* partitions/partition.py:Partition.ignores_fetch */
 #if defined(WITHOUT_JOINED_WITH)
 #define PROTECTED 0
 #elif defined(WITHOUT_PROTECTING_THE_ELR)

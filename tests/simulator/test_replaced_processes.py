@@ -206,6 +206,43 @@ def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch
     assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
 
 
+def test_it_acknowledges_nothing_while_its_replacement_is_only_eligible():
+    cluster = with_records(log_flush_interval_messages="1")
+    hang_outside_the_isr(cluster)
+    leader, epoch = cluster.nodes[1], state(cluster).leader_epoch
+    lagging = leader.process.store
+    pass_time(cluster, 10)  # no earlier write must hold the leader's read back
+    lagging.stall()  # so that the leader reads the old number
+    new = second_process(cluster)
+    cluster.world.run(cluster.world.now + 30, lambda: 2 in leader.partition(TP).isr.maximal)
+    stop_copying(new)  # a further fetch would make the leader read the number again
+    pass_time(cluster, 1)
+    lagging.catch_up()
+    cluster.wait(lambda: 2 in leader.partition(TP).isr.members)
+
+    lagging.stall()  # so that it cannot clear the ELR
+    others = leader.process.loop, cluster.nodes[3].process.loop
+    for loop in others:  # so that no controller sees the restart
+        loop.pause()
+    cluster.zookeeper.tree.delete(Delete(znodes.CONTROLLER))
+    cluster.zookeeper.fire_watches()
+    new.kill(power=True)
+    new.start()
+    cluster.wait(lambda: new.is_ready)
+    stop_copying(new)
+    for loop in others:
+        loop.resume()
+    cluster.wait(lambda: leader.partition(TP).isr.eligible == (2,))
+
+    resume_without_zookeeper(cluster)
+    result = cluster.produce(b"not on the replacement")
+    assert (state(cluster).leader_epoch, state(cluster).eligible) == (epoch, (2,))
+    assert (cluster.log(2).log_end_offset, new.log(TP).log_end_offset) == (RECORDS + 2, RECORDS + 1)
+    assert result is ErrorCode.REQUEST_TIMED_OUT
+    lagging.catch_up()
+    cluster.wait(lambda: cluster.log(1).high_watermark == RECORDS + 2)
+
+
 def test_its_fetches_are_rejected_once_the_leader_has_read_the_new_number(caplog):
     cluster = with_records()
     new = replace(cluster)

@@ -165,8 +165,8 @@ def broker_of(partition: Partition):
         partition.require_online()
         return partition
 
-    def follower_fetched(_: Partition, *progress: int) -> None:
-        partition.follower_fetched(*progress)
+    def follower_fetched(_: Partition, broker_id, offset, log_start_offset, start) -> None:
+        partition.follower_fetched(broker_id, offset, log_start_offset)
 
     replicas = SimpleNamespace(
         partition=find,
