@@ -7,7 +7,7 @@ from kavka.broker.cluster.recovery.survey import Copy, Survey
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
-from kavka.replication.znodes import TopicNode
+from kavka.replication.znodes import StateNode, TopicNode
 
 EPOCH_GAP: Final = 1000
 """The distance from the latest known leader epoch of any partition to the new one of all.
@@ -21,10 +21,14 @@ _NO_ID: Final = znodes.encode_uuid(ZERO_UUID)
 
 
 class StoredTopic(NamedTuple):
-    """A topic as the outdated ZooKeeper has it, with the leader epoch of each partition."""
+    """A topic as the outdated ZooKeeper has it, with the state of each partition that has one."""
 
     node: TopicNode
-    leader_epochs: Mapping[int, int]
+    states: Mapping[int, StateNode]
+
+    @property
+    def latest_epoch(self) -> int:
+        return max((each.leader_epoch for each in self.states.values()), default=-1)
 
 
 class PartitionPlan(NamedTuple):
@@ -58,6 +62,7 @@ class _Cluster(NamedTuple):
 
     surveyed: Collection[int]
     ahead: Collection[int]  # see plan_recovery()
+    counts_changes: bool  # Kafka's disks do not, so they are never known to be ahead
     new_epoch: int
 
 
@@ -68,13 +73,17 @@ def plan_recovery(
 
     ``ahead`` are the brokers that have seen changes which ZooKeeper lacks. Any other broker may
     have run on the outdated ZooKeeper, so its log can be newer and still be the wrong one.
+
+    A recovery leaves no broker ahead. Its choices are then in ``stored``, and a later one keeps
+    them, because only a broker that is ahead can overrule ZooKeeper.
     """
     surveyed = {survey.broker_id for survey in surveys}
     by_topic: dict[str, list[Copy]] = {name: [] for name in stored}
     for survey in surveys:
         for copy in survey.copies:
             by_topic.setdefault(copy.topic, []).append(copy)
-    cluster = _Cluster(surveyed, ahead, _latest_epoch(surveys, stored) + EPOCH_GAP)
+    counts_changes = any(survey.change_count for survey in surveys)
+    cluster = _Cluster(surveyed, ahead, counts_changes, _latest_epoch(surveys, stored) + EPOCH_GAP)
     topics: dict[str, TopicPlan] = {}
     dropped: list[str] = []
     diverged: list[Copy] = []
@@ -90,7 +99,7 @@ def plan_recovery(
 
 def _latest_epoch(surveys: Sequence[Survey], stored: Mapping[str, StoredTopic]) -> int:
     on_disks = [copy.latest_epoch for survey in surveys for copy in survey.copies]
-    in_zookeeper = [each for topic in stored.values() for each in topic.leader_epochs.values()]
+    in_zookeeper = [topic.latest_epoch for topic in stored.values()]
     return max([0, *on_disks, *in_zookeeper])
 
 
@@ -99,7 +108,7 @@ def _plan_topic(
 ) -> tuple[TopicPlan, list[Copy]]:
     """Plan the latest topic of one name. Also return the logs that conflict with it."""
     stored_id = old.node.topic_id if old else ZERO_UUID
-    topic_id = _current_id(copies, cluster.ahead) or stored_id
+    topic_id = _current_id(copies, old, cluster) or stored_id
     is_recreated = stored_id not in (topic_id, ZERO_UUID)
     stored = None if is_recreated else old
 
@@ -110,8 +119,7 @@ def _plan_topic(
 
     current = [copy for copy in copies if is_current(copy)]
     of_earlier_topics = [copy for copy in copies if not is_current(copy)]
-    assigned = stored.node.partitions if stored else {}
-    partitions, losers = _plan_partitions(current, assigned, cluster)
+    partitions, losers = _plan_partitions(current, stored, cluster)
     was_compacted = any(copy.was_compacted for copy in current)
     plan = TopicPlan(
         topic_id, partitions, is_stored=stored is not None, was_compacted=was_compacted
@@ -120,9 +128,11 @@ def _plan_topic(
 
 
 def _plan_partitions(
-    copies: Sequence[Copy], assigned: Mapping[int, Sequence[int]], cluster: _Cluster
+    copies: Sequence[Copy], stored: StoredTopic | None, cluster: _Cluster
 ) -> tuple[list[PartitionPlan], list[Copy]]:
     """Plan all partitions of a topic. Also return the logs that conflict with the chosen ones."""
+    assigned = stored.node.partitions if stored else {}
+    states = stored.states if stored and cluster.counts_changes else {}
     by_index: dict[int, list[Copy]] = {}
     for copy in copies:
         by_index.setdefault(copy.partition, []).append(copy)
@@ -133,7 +143,9 @@ def _plan_partitions(
     for index in range(max((*by_index, *assigned), default=-1) + 1):
         replicas = tuple(assigned.get(index, ()))
         if logs := by_index.get(index):
-            partition, losers = _with_logs(logs, replicas, cluster.new_epoch, cluster.ahead)
+            in_sync = states[index].complete if index in states else ()
+            best = _best(logs, cluster.ahead, in_sync)
+            partition, losers = _with_logs(logs, best, replicas, cluster.new_epoch)
             diverged += losers
         else:
             partition = _without_logs(replicas or default_replicas, cluster)
@@ -155,21 +167,31 @@ def _brokers_of(topic: TopicNode) -> set[int]:
     return {broker for replicas in topic.partitions.values() for broker in replicas}
 
 
-def _current_id(copies: Iterable[Copy], ahead: Collection[int]) -> bytes | None:
+def _current_id(copies: Sequence[Copy], old: StoredTopic | None, cluster: _Cluster) -> bytes | None:
     """Return the id of the latest topic with this name, or None if no log has an id."""
-    newest = max(
-        (copy for copy in copies if copy.topic_id != _NO_ID),
-        key=lambda copy: (copy.broker_id in ahead, copy.created_ms),
-        default=None,
-    )
+    named = [copy for copy in copies if copy.topic_id != _NO_ID]
+    confirmed_id = _confirmed_id(named, old) if old and cluster.counts_changes else None
+
+    def rank(copy: Copy) -> tuple[bool, bool, int]:
+        return copy.broker_id in cluster.ahead, copy.topic_id == confirmed_id, copy.created_ms
+
+    newest = max(named, key=rank, default=None)
     return None if newest is None else znodes.decode_uuid(newest.topic_id)
 
 
+def _confirmed_id(copies: Iterable[Copy], old: StoredTopic) -> str | None:
+    """Return ZooKeeper's topic id, unless a log may belong to a successor of that topic."""
+    stored_id = znodes.encode_uuid(old.node.topic_id)
+    others = (copy for copy in copies if copy.topic_id != stored_id)
+    # A recreated topic starts above the leader epochs of the deleted one.
+    may_be_recreated = any(copy.latest_epoch > old.latest_epoch for copy in others)
+    return None if may_be_recreated else stored_id
+
+
 def _with_logs(
-    copies: Sequence[Copy], assigned: tuple[int, ...], epoch: int, ahead: Collection[int]
+    copies: Sequence[Copy], best: Copy, assigned: tuple[int, ...], epoch: int
 ) -> tuple[PartitionPlan, list[Copy]]:
     """Plan a partition that has logs. Also return the logs that conflict with the chosen one."""
-    best = _best(copies, ahead)
     holders = sorted(copy.broker_id for copy in copies)
     replicas = assigned
     if not set(holders) <= set(assigned):
@@ -181,25 +203,26 @@ def _with_logs(
     return PartitionPlan(replicas, isr, epoch, best.end), losers
 
 
-def _best(copies: Sequence[Copy], ahead: Collection[int]) -> Copy:
+def _best(copies: Sequence[Copy], ahead: Collection[int], in_sync: Collection[int]) -> Copy:
     """Return the log that has every acknowledged record.
 
-    That is the log with the latest leader epoch, or a longer one that continues it.
+    That is the log with the latest leader epoch, or a longer one that continues it. But two leaders
+    may have acknowledged different records. The original history then wins: that of the brokers
+    that are ``ahead``, or else of those that ZooKeeper lists as ``in_sync``.
     """
     best = max(copies, key=_rank)
-    if best.broker_id not in ahead:
-        # Two leaders may have acknowledged different records. The original history wins.
-        rivals = [
-            copy
-            for copy in copies
-            if copy.broker_id in ahead
-            and not continues(best, copy)
-            and copy.high_watermark > _shared_end(best, copy)
-        ]
-        best = max(rivals, key=_rank, default=best)
+    for trusted in {*ahead, *in_sync}, ahead:
+        if best.broker_id not in trusted:
+            rivals = [each for each in copies if each.broker_id in trusted and _rivals(each, best)]
+            best = max(rivals, key=_rank, default=best)
     while longer := [copy for copy in copies if copy.end > best.end and continues(copy, best)]:
         best = max(longer, key=_rank)
     return best
+
+
+def _rivals(copy: Copy, best: Copy) -> bool:
+    """Return whether ``copy`` has committed records that ``best`` lacks."""
+    return not continues(best, copy) and copy.high_watermark > _shared_end(best, copy)
 
 
 def _rank(copy: Copy) -> tuple[int, int]:

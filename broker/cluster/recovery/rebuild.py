@@ -287,11 +287,11 @@ class Recovery:
                 continue  # invalid, so only the disks count
             paths = [znodes.state_path(name, index) for index in node.partitions]
             bodies = await asyncio.gather(*map(self._data, paths))
-            epochs = {}
+            states = {}
             for index, path, body in zip(node.partitions, paths, bodies, strict=True):
                 with suppress(BadNode):  # also if the partition has never had a leader
-                    epochs[index] = znodes.decode_state(path, body).leader_epoch
-            stored[name] = StoredTopic(node, epochs)
+                    states[index] = znodes.decode_state(path, body)
+            stored[name] = StoredTopic(node, states)
         return stored
 
     async def _cancel_pending_work(self) -> None:

@@ -4,7 +4,7 @@ import pytest
 
 from kavka.broker.cluster.recovery.plan import EPOCH_GAP, StoredTopic, plan_recovery
 from kavka.broker.cluster.recovery.survey import Copy, Epoch, Survey
-from kavka.replication.znodes import TopicNode, encode_uuid
+from kavka.replication.znodes import StateNode, TopicNode, encode_uuid
 
 OLD, NEW, NO_ID = b"o" * 16, b"n" * 16, bytes(16)
 
@@ -16,13 +16,15 @@ def copy(broker_id: int, end: int, *epochs: tuple[int, ...], **fields) -> Copy:
     return made._replace(**fields)
 
 
-def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3)):
+def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), isr=(), count=1):
     surveys = [
-        Survey(id_, "cluster", 1, -1, tuple(each for each in copies if each.broker_id == id_))
+        Survey(id_, "cluster", count, -1, tuple(each for each in copies if each.broker_id == id_))
         for id_ in brokers
     ]
     assert [Survey.decode(each.encode()) for each in surveys] == surveys
-    topics = {"t": StoredTopic(TopicNode(OLD, stored), {0: 2})} if stored else {}
+    topics = (
+        {"t": StoredTopic(TopicNode(OLD, stored), {0: StateNode(-1, 2, isr, 1)})} if stored else {}
+    )
     return plan_recovery(surveys, topics, ahead)
 
 
@@ -57,6 +59,35 @@ def test_two_leaders_with_the_same_epoch_conflict() -> None:
     result = plan(copy(1, 40, (0, 0), (1, 10, 9)), copy(2, 30, (0, 0), (1, 10, 5)), ahead=(2,))
     assert result.topics["t"].partitions[0].isr == (2,)
     assert [each.broker_id for each in result.diverged] == [1]
+
+
+@pytest.mark.parametrize(
+    ("ahead", "count", "chosen"),
+    [((), 1, 2), ((3,), 1, 2), ((1,), 1, 1), ((1, 2), 1, 1), ((), 0, 1)],
+    ids=["none", "a lagging one", "the other", "both", "kafka"],
+)
+def test_only_a_broker_that_is_ahead_overrules_the_stored_isr(ahead, count, chosen) -> None:
+    copies = copy(1, 40, (0, 0), (2, 10)), copy(2, 30, (0, 0), (1, 10)), copy(3, 10, (0, 0))
+    result = plan(*copies, stored={0: [1, 2, 3]}, isr=(2,), ahead=ahead, count=count)
+    assert result.topics["t"].partitions[0].isr == (chosen,)
+
+
+def test_a_stored_isr_member_does_not_win_with_uncommitted_records() -> None:
+    copies = copy(1, 40, (0, 0), (2, 10)), copy(2, 30, (0, 0), high_watermark=10)
+    result = plan(*copies, stored={0: [1, 2]}, isr=(2,), ahead=())
+    assert result.topics["t"].partitions[0].isr == (1,)
+
+
+@pytest.mark.parametrize(
+    ("epoch", "ahead", "count", "chosen"),
+    [(1, (), 1, OLD), (3, (), 1, NEW), (1, (1,), 1, NEW), (1, (), 0, NEW)],
+    ids=["rejected earlier", "recreated", "ahead", "kafka"],
+)
+def test_a_newer_topic_replaces_the_stored_one_only_with_evidence(epoch, ahead, count, chosen):
+    newer = copy(1, 5, (epoch, 0), topic_id=encode_uuid(NEW), created_ms=2)
+    older = copy(2, 9, (0, 0), created_ms=1)
+    result = plan(newer, older, stored={0: [1, 2]}, ahead=ahead, count=count)
+    assert result.topics["t"].topic_id == chosen
 
 
 def test_the_logs_of_an_earlier_topic_add_no_replicas_or_partitions() -> None:
