@@ -48,8 +48,10 @@ async def rejoin_broker(
         await notify_controller(store, [partition_of(copy) for copy in survey.copies])
         await forget_conflicts(store, broker_id)
         await write_nodes(store, conflict_nodes(broker_id, replaced))
-        count = znodes.encode_change_count(survey.cluster_id, survey.change_count)
-        await write_nodes(store, [(znodes.change_count_path(broker_id), count)])
+        # After a recovery, a lower count would make an older snapshot pass for the latest disk.
+        count = max(survey.change_count, await rollback.stored_count(store, broker_id))
+        body = znodes.encode_change_count(survey.cluster_id, count)
+        await write_nodes(store, [(znodes.change_count_path(broker_id), body)])
         with suppress(NoNode):
             await store.delete(znodes.witness_path(broker_id))
     say(
