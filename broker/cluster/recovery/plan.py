@@ -143,7 +143,8 @@ def _plan_partitions(
     for index in range(max((*by_index, *assigned), default=-1) + 1):
         replicas = tuple(assigned.get(index, ()))
         if logs := by_index.get(index):
-            in_sync = states[index].complete if index in states else ()
+            state = states.get(index)
+            in_sync = (*state.complete, *state.last_known) if state else ()
             best = _best(logs, cluster.ahead, in_sync)
             partition, losers = _with_logs(logs, best, replicas, cluster.new_epoch)
             diverged += losers
@@ -208,7 +209,7 @@ def _best(copies: Sequence[Copy], ahead: Collection[int], in_sync: Collection[in
 
     That is the log with the latest leader epoch, or a longer one that continues it. But two leaders
     may have acknowledged different records. The original history then wins: that of the brokers
-    that are ``ahead``, or else of those that ZooKeeper lists as ``in_sync``.
+    that are ``ahead``, or else of those last ``in_sync`` according to ZooKeeper.
     """
     best = max(copies, key=_rank)
     for trusted in {*ahead, *in_sync}, ahead:

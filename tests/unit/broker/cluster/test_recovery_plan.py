@@ -16,15 +16,14 @@ def copy(broker_id: int, end: int, *epochs: tuple[int, ...], **fields) -> Copy:
     return made._replace(**fields)
 
 
-def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), isr=(), count=1):
+def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), count=1, **state):
     surveys = [
         Survey(id_, "cluster", count, -1, tuple(each for each in copies if each.broker_id == id_))
         for id_ in brokers
     ]
     assert [Survey.decode(each.encode()) for each in surveys] == surveys
-    topics = (
-        {"t": StoredTopic(TopicNode(OLD, stored), {0: StateNode(-1, 2, isr, 1)})} if stored else {}
-    )
+    states = {0: StateNode(-1, 2, (), 1)._replace(**state)}
+    topics = {"t": StoredTopic(TopicNode(OLD, stored), states)} if stored else {}
     return plan_recovery(surveys, topics, ahead)
 
 
@@ -66,9 +65,10 @@ def test_two_leaders_with_the_same_epoch_conflict() -> None:
     [((), 1, 2), ((3,), 1, 2), ((1,), 1, 1), ((1, 2), 1, 1), ((), 0, 1)],
     ids=["none", "a lagging one", "the other", "both", "kafka"],
 )
-def test_only_a_broker_that_is_ahead_overrules_the_stored_isr(ahead, count, chosen) -> None:
+@pytest.mark.parametrize("field", ["isr", "eligible", "last_known"])
+def test_only_a_broker_that_is_ahead_overrules_the_stored_isr(ahead, count, chosen, field) -> None:
     copies = copy(1, 40, (0, 0), (2, 10)), copy(2, 30, (0, 0), (1, 10)), copy(3, 10, (0, 0))
-    result = plan(*copies, stored={0: [1, 2, 3]}, isr=(2,), ahead=ahead, count=count)
+    result = plan(*copies, stored={0: [1, 2, 3]}, ahead=ahead, count=count, **{field: (2,)})
     assert result.topics["t"].partitions[0].isr == (chosen,)
 
 
