@@ -62,20 +62,24 @@ class _Cluster(NamedTuple):
 
     surveyed: Collection[int]
     ahead: Collection[int]  # see plan_recovery()
+    rejected: Collection[Copy]
     counts_changes: bool  # Kafka's disks do not, so they are never known to be ahead
     new_epoch: int
 
 
 def plan_recovery(
-    surveys: Sequence[Survey], stored: Mapping[str, StoredTopic], ahead: Collection[int]
+    surveys: Sequence[Survey],
+    stored: Mapping[str, StoredTopic],
+    ahead: Collection[int],
+    rejected: Collection[Copy] = (),
 ) -> Plan:
     """Decide on the metadata with which no log loses a record.
 
     ``ahead`` are the brokers that have seen changes which ZooKeeper lacks. Any other broker may
     have run on the outdated ZooKeeper, so its log can be newer and still be the wrong one.
 
-    A recovery leaves no broker ahead. Its choices are then in ``stored``, and a later one keeps
-    them, because only a broker that is ahead can overrule ZooKeeper.
+    A recovery leaves no broker ahead. A later one finds its choices in ``stored``, which only a
+    broker that is ahead can overrule, and in the logs that a command has ``rejected``.
     """
     surveyed = {survey.broker_id for survey in surveys}
     by_topic: dict[str, list[Copy]] = {name: [] for name in stored}
@@ -83,7 +87,8 @@ def plan_recovery(
         for copy in survey.copies:
             by_topic.setdefault(copy.topic, []).append(copy)
     counts_changes = any(survey.change_count for survey in surveys)
-    cluster = _Cluster(surveyed, ahead, counts_changes, _latest_epoch(surveys, stored) + EPOCH_GAP)
+    new_epoch = _latest_epoch(surveys, stored) + EPOCH_GAP
+    cluster = _Cluster(surveyed, ahead, rejected, counts_changes, new_epoch)
     topics: dict[str, TopicPlan] = {}
     dropped: list[str] = []
     diverged: list[Copy] = []
@@ -145,7 +150,7 @@ def _plan_partitions(
         if logs := by_index.get(index):
             state = states.get(index)
             in_sync = (*state.complete, *state.last_known) if state else ()
-            best = _best(logs, cluster.ahead, in_sync)
+            best = _best(logs, in_sync, cluster)
             partition, losers = _with_logs(logs, best, replicas, cluster.new_epoch)
             diverged += losers
         else:
@@ -204,17 +209,18 @@ def _with_logs(
     return PartitionPlan(replicas, isr, epoch, best.end), losers
 
 
-def _best(copies: Sequence[Copy], ahead: Collection[int], in_sync: Collection[int]) -> Copy:
+def _best(copies: Sequence[Copy], in_sync: Collection[int], cluster: _Cluster) -> Copy:
     """Return the log that has every acknowledged record.
 
     That is the log with the latest leader epoch, or a longer one that continues it. But two leaders
     may have acknowledged different records. The original history then wins: that of the brokers
-    that are ``ahead``, or else of those last ``in_sync`` according to ZooKeeper.
+    that are ahead, or else of those last ``in_sync`` according to ZooKeeper.
     """
-    best = max(copies, key=_rank)
-    for trusted in {*ahead, *in_sync}, ahead:
+    usable = [each for each in copies if each not in cluster.rejected] or copies
+    best = max(usable, key=_rank)
+    for trusted in {*cluster.ahead, *in_sync}, cluster.ahead:
         if best.broker_id not in trusted:
-            rivals = [each for each in copies if each.broker_id in trusted and _rivals(each, best)]
+            rivals = [each for each in usable if each.broker_id in trusted and _rivals(each, best)]
             best = max(rivals, key=_rank, default=best)
     while longer := [copy for copy in copies if copy.end > best.end and continues(copy, best)]:
         best = max(longer, key=_rank)

@@ -32,7 +32,7 @@ from kavka.broker.cluster.recovery.safeguards import (
     plan_safeguards,
     restore_rules,
 )
-from kavka.broker.cluster.recovery.survey import Machine, Survey, survey_disks
+from kavka.broker.cluster.recovery.survey import Copy, Machine, Survey, survey_disks
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.broker.coordination import internal_topics
 from kavka.config.broker import BrokerConfig
@@ -47,7 +47,11 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import conflict_nodes, forget_conflicts
+from kavka.replication.stale_disks.conflicting_logs import (
+    conflict_nodes,
+    forget_conflicts,
+    stored_fingerprints,
+)
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
@@ -240,7 +244,8 @@ class Recovery:
     async def _rebuild(self, surveys: Sequence[Survey], ahead: Collection[int]) -> Plan:
         """Write the topics, the settings that protect their records, and the counters of ids."""
         await registration.prepare_store(self._store)
-        plan = plan_recovery(surveys, await self._stored_topics(), ahead)
+        rejected = await self._rejected_copies(surveys)
+        plan = plan_recovery(surveys, await self._stored_topics(), ahead, rejected)
         await self._cancel_pending_work()
         for name in plan.dropped:
             self._say(f"Dropped topic {name}, of which no broker has a log.")
@@ -279,6 +284,17 @@ class Recovery:
         await self._delete_tree(znodes.RECOVERY)
         for line in _summary(len(plan.topics), was_wiped, is_standalone=self._config.embedded):
             self._say(line)
+
+    async def _rejected_copies(self, surveys: Sequence[Survey]) -> set[Copy]:
+        """Return the logs that an earlier command has listed as conflicting."""
+        rejected = set()
+        for survey in surveys:
+            fingerprints = await stored_fingerprints(self._store, survey.broker_id)
+            for copy in survey.copies:
+                listed = fingerprints.get(partition_of(copy))
+                if listed is not None and listed.covers(copy.fingerprint):
+                    rejected.add(copy)
+        return rejected
 
     async def _stored_topics(self) -> dict[str, StoredTopic]:
         stored: dict[str, StoredTopic] = {}
