@@ -22,7 +22,7 @@ from typing import Final
 
 from kavka.replication import starts, znodes
 from kavka.replication.membership.registration import Replaced, failed_start_check
-from kavka.replication.stale_disks.rollback import stored_count
+from kavka.replication.stale_disks.rollback import is_behind, stored_count
 from kavka.replication.store.base import (
     BadVersion,
     Create,
@@ -132,7 +132,7 @@ class DiskHistory:
         """Find old copies without a history, as after ``kavka cluster recover``."""
         stored = await stored_count(self._store, self._broker_id)
         for directory in self._directories.online():
-            if directory.change_count < stored - 1:  # the last increase may have missed the disk
+            if is_behind(directory.change_count, stored):
                 directory.distrust()
 
     def _record_of(self, directory: LogDirectory) -> DirectoryRecord:

@@ -76,6 +76,11 @@ async def stored_count(store: MetadataStore, broker_id: int) -> int:
         return 0
 
 
+def is_behind(on_disk: int, stored: int) -> bool:
+    """Return whether a disk's change count shows that it is an older copy."""
+    return on_disk < stored - 1  # the last increase may have missed the disk
+
+
 async def stored_cluster_id(store: MetadataStore) -> str | None:
     """Return the cluster id in ZooKeeper, or None if it has none. Raises StoreError.
 

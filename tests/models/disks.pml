@@ -23,8 +23,8 @@
  *   4. A disk with records from an outdated ZooKeeper returns only if the broker's latest recover
  *      or rejoin has read that log, or while the disk is still ahead (MAY_RETURN). A disk that two
  *      recoveries have left out, between which its broker ran on another, does not return.
- *   5. No recovery reads a disk that is ahead because it ran against a copy of ZooKeeper, or
- *      because an earlier recovery left it out and the cluster has taken records since (MISLEADS).
+ *   5. No recovery reads a disk that is ahead because it ran against a copy of ZooKeeper, or one
+ *      that an earlier recovery left out if the cluster has taken records since (MISLEADS).
  *   6. Only a disk with all writes of its broker runs against a copy of ZooKeeper (MAY_STRAY). The
  *      copy alone would learn of a loss, and a lower change count might not get ahead.
  *
@@ -36,7 +36,6 @@
  *   FORGETS_CHOICE        A recovery ignores the stored ISR and fingerprints.
  *   KEEPS_GENERATION      A start that cannot write keeps the old generation.
  *   FORGETS_SNAPSHOT      A start that ends early forgets that .kavka_boot was missing.
- *   LOWERS_COUNT          A rejoin stores the disk's change count even if it is lower.
  */
 
 #ifndef BROKERS
@@ -128,6 +127,7 @@ byte connected = LIVE;
 
 #define RANK(b) (disk[b].epoch * 4 + SIZE(disk[b].log))
 #define IS_AHEAD(b) (disk[b].count > zk.node[b].count)
+#define IS_BEHIND(b) (disk[b].count + 1 < zk.node[b].count) /* rollback.is_behind */
 #define HAS_FINGERPRINT(b) (disk[b].created && disk[b].created == zk.node[b].listed_log)
 #define IS_RECOGNISED(b) (HAS_FINGERPRINT(b) && RANK(b) <= zk.node[b].listed_rank)
 #define CONFLICTS(b) (zk.node[b].is_listed || IS_RECOGNISED(b))
@@ -338,7 +338,7 @@ inline compare_with_history() {
     is_suspect = !disk[b].generation || disk[b].lacks_boot;
     if
     :: zk.node[b].generation -> WHEN(disk[b].generation < zk.node[b].generation, is_suspect = true)
-    :: else -> WHEN(disk[b].count + 1 < zk.node[b].count, is_suspect = true)
+    :: else -> WHEN(IS_BEHIND(b), is_suspect = true)
     fi
 }
 
@@ -444,16 +444,18 @@ inline prefer(trusted) {
 inline recover() {
     commands++;
     best = 0;
-    set = 0; /* the brokers that are ahead */
+    set = 0;    /* the brokers that are ahead */
+    number = 0; /* and those that are behind */
     EACH(i) {
         WHEN(IS_AHEAD(i), set = set | ONLY(i));
+        WHEN(IS_BEHIND(i), number = number | ONLY(i));
         WHEN(IS_REJECTED(best) > IS_REJECTED(i)
              || (IS_REJECTED(best) == IS_REJECTED(i) && RANK(i) > RANK(best)),
              best = i);
         zk.epoch = MAX(zk.epoch, disk[i].epoch)
     }
 #ifndef FORGETS_CHOICE
-    prefer(set | zk.isr | zk.last_known);
+    prefer(set | ((zk.isr | zk.last_known) & ~number));
 #endif
     prefer(set);
     EACH(i) { WHEN(INCLUDES(disk[i].log, disk[best].log), best = i) }
@@ -494,11 +496,7 @@ inline rejoin() {
     fi;
     list_conflict(b, !set);
     zk.node[b].listed_at = commands;
-#ifdef LOWERS_COUNT
-    zk.node[b].count = disk[b].count;
-#else
     zk.node[b].count = MAX(zk.node[b].count, disk[b].count);
-#endif
     zk.witnesses = zk.witnesses & ~ONLY(b);
     WHEN(disk_faults, forget_lost_records())
 }
@@ -567,7 +565,7 @@ inline run_against_copy() {
 #define DISK_MAY_FAIL (IS_STOPPED(b) && disk_faults < DISK_FAULTS)
 #define HAS_BACKUP store[BACKUP].has_cluster
 #define HAS_ALL_WRITES \
-    (!HAS(unhandled | zk.last_known, b) && disk[b].count + 1 >= zk.node[b].count)
+    (!HAS(unhandled | zk.last_known, b) && !IS_BEHIND(b))
 #define MAY_STRAY (ALLOWS(COPY) && IS_STOPPED(b) && HAS_BACKUP && HAS_ALL_WRITES)
 #define STEP(action) d_step { action; end_step() }
 
@@ -596,7 +594,8 @@ inline for_any_broker() {
 }
 
 #define MISLEADS(n) \
-    (IS_AHEAD(n) && (HAS(strayed, n) || (HAS(left_out, n) && !INCLUDES(disk[n].log, promised))))
+    ((HAS(strayed, n) && IS_AHEAD(n)) \
+     || (HAS(left_out & unhandled, n) && !INCLUDES(disk[n].log, promised)))
 #define MAY_RECOVER (!zk.registered && (had_zookeeper_fault || RECOVERS_WITHOUT_CAUSE) \
                      && !MISLEADS(0) && !MISLEADS(1) && !MISLEADS(BROKERS - 1))
 

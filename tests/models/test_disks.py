@@ -31,11 +31,6 @@ FAILURES = {
         LOSS,
         [f"{RESTORED}: reported=1", "ends early, after step 0"],
     ),
-    "a rejoin vouches for a snapshot": (
-        "LOWERS_COUNT KINDS=COPY INTERRUPTIONS=0 RECOVERS_WITHOUT_CAUSE RECORDS=1",
-        LOSS,
-        ["recover chooses", "is ahead of ZooKeeper", f"{RESTORED}: reported=0", "rejoin of"],
-    ),
 }
 
 

@@ -62,6 +62,7 @@ class _Cluster(NamedTuple):
 
     surveyed: Collection[int]
     ahead: Collection[int]  # see plan_recovery()
+    behind: Collection[int]
     rejected: Collection[Copy]
     counts_changes: bool  # Kafka's disks do not, so they are never known to be ahead
     new_epoch: int
@@ -71,6 +72,7 @@ def plan_recovery(
     surveys: Sequence[Survey],
     stored: Mapping[str, StoredTopic],
     ahead: Collection[int],
+    behind: Collection[int] = (),
     rejected: Collection[Copy] = (),
 ) -> Plan:
     """Decide on the metadata with which no log loses a record.
@@ -79,7 +81,8 @@ def plan_recovery(
     have run on the outdated ZooKeeper, so its log can be newer and still be the wrong one.
 
     A recovery leaves no broker ahead. A later one finds its choices in ``stored``, which only a
-    broker that is ahead can overrule, and in the logs that a command has ``rejected``.
+    broker that is ahead can overrule, and in the logs that a command has ``rejected``. ZooKeeper
+    does not vouch for brokers that are ``behind``, whose disks are older copies.
     """
     surveyed = {survey.broker_id for survey in surveys}
     by_topic: dict[str, list[Copy]] = {name: [] for name in stored}
@@ -88,7 +91,7 @@ def plan_recovery(
             by_topic.setdefault(copy.topic, []).append(copy)
     counts_changes = any(survey.change_count for survey in surveys)
     new_epoch = _latest_epoch(surveys, stored) + EPOCH_GAP
-    cluster = _Cluster(surveyed, ahead, rejected, counts_changes, new_epoch)
+    cluster = _Cluster(surveyed, ahead, behind, rejected, counts_changes, new_epoch)
     topics: dict[str, TopicPlan] = {}
     dropped: list[str] = []
     diverged: list[Copy] = []
@@ -218,7 +221,8 @@ def _best(copies: Sequence[Copy], in_sync: Collection[int], cluster: _Cluster) -
     """
     usable = [each for each in copies if each not in cluster.rejected] or copies
     best = max(usable, key=_rank)
-    for trusted in {*cluster.ahead, *in_sync}, cluster.ahead:
+    vouched_for = set(in_sync).difference(cluster.behind)
+    for trusted in vouched_for.union(cluster.ahead), cluster.ahead:
         if best.broker_id not in trusted:
             rivals = [each for each in usable if each.broker_id in trusted and _rivals(each, best)]
             best = max(rivals, key=_rank, default=best)

@@ -224,7 +224,12 @@ class Recovery:
         store = self._store
         counts = {id_: await rollback.stored_count(store, id_) for id_ in self._brokers}
         ahead = {each.broker_id for each in surveys if each.change_count > counts[each.broker_id]}
-        plan = await self._rebuild(surveys, ahead)
+        behind = {
+            each.broker_id
+            for each in surveys
+            if rollback.is_behind(each.change_count, counts[each.broker_id])
+        }
+        plan = await self._rebuild(surveys, ahead, behind)
         await write_nodes(store, [(znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
         await self._write_diverged(plan)  # afterwards, or a 1.0.0 broker would ignore it
         for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
@@ -241,11 +246,13 @@ class Recovery:
         await write_nodes(store, nodes)
         await self._finish(cluster_id, plan)
 
-    async def _rebuild(self, surveys: Sequence[Survey], ahead: Collection[int]) -> Plan:
+    async def _rebuild(
+        self, surveys: Sequence[Survey], ahead: Collection[int], behind: Collection[int] = ()
+    ) -> Plan:
         """Write the topics, the settings that protect their records, and the counters of ids."""
         await registration.prepare_store(self._store)
         rejected = await self._rejected_copies(surveys)
-        plan = plan_recovery(surveys, await self._stored_topics(), ahead, rejected)
+        plan = plan_recovery(surveys, await self._stored_topics(), ahead, behind, rejected)
         await self._cancel_pending_work()
         for name in plan.dropped:
             self._say(f"Dropped topic {name}, of which no broker has a log.")

@@ -16,7 +16,9 @@ def copy(broker_id: int, end: int, *epochs: tuple[int, ...], **fields) -> Copy:
     return made._replace(**fields)
 
 
-def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), count=1, **state):
+def plan(
+    *copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), count=1, behind=(), **state
+):
     surveys = [
         Survey(id_, "cluster", count, -1, tuple(each for each in copies if each.broker_id == id_))
         for id_ in brokers
@@ -24,7 +26,7 @@ def plan(*copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), count=1
     assert [Survey.decode(each.encode()) for each in surveys] == surveys
     states = {0: StateNode(-1, 2, (), 1)._replace(**state)}
     topics = {"t": StoredTopic(TopicNode(OLD, stored), states)} if stored else {}
-    return plan_recovery(surveys, topics, ahead)
+    return plan_recovery(surveys, topics, ahead, behind)
 
 
 @pytest.mark.parametrize(
@@ -70,6 +72,12 @@ def test_only_a_broker_that_is_ahead_overrules_the_stored_isr(ahead, count, chos
     copies = copy(1, 40, (0, 0), (2, 10)), copy(2, 30, (0, 0), (1, 10)), copy(3, 10, (0, 0))
     result = plan(*copies, stored={0: [1, 2, 3]}, ahead=ahead, count=count, **{field: (2,)})
     assert result.topics["t"].partitions[0].isr == (chosen,)
+
+
+def test_a_stored_isr_member_does_not_win_with_an_older_copy_of_its_disk() -> None:
+    copies = copy(1, 40, (0, 0), (2, 10)), copy(2, 30, (0, 0), (1, 10))
+    result = plan(*copies, stored={0: [1, 2]}, isr=(2,), ahead=(), behind=(2,))
+    assert result.topics["t"].partitions[0].isr == (1,)
 
 
 def test_a_stored_isr_member_does_not_win_with_uncommitted_records() -> None:
