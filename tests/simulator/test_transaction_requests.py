@@ -122,8 +122,8 @@ def test_another_brokers_request_is_not_held(client):
     assert code == ErrorCode.CONCURRENT_TRANSACTIONS
 
 
-@pytest.mark.parametrize(("size", "ends"), [(5, [2, 2]), (RECEIVE_BUFFER_BYTES, [1, 0])])
-def test_only_a_large_verified_batch_delays_the_next_until_it_is_replicated(client, size, ends):
+@pytest.mark.parametrize("size", [5, RECEIVE_BUFFER_BYTES])
+def test_a_verified_batch_does_not_delay_the_next_until_it_is_replicated(client, size):
     cluster, producer = client.cluster, client.producer
     link = cluster.run(cluster.network.connect(LEADER, 10.0))
     results = []
@@ -153,7 +153,7 @@ def test_only_a_large_verified_batch_delays_the_next_until_it_is_replicated(clie
     for partition, sequence in sent:
         cluster.outside.start(send(partition, sequence))
     pass_time(cluster, 0.5)
-    assert [cluster.log(LEADER, tp).log_end_offset for tp in cluster.tps] == ends
+    assert [cluster.log(LEADER, tp).log_end_offset for tp in cluster.tps] == [2, 2]
     assert not results
     cluster.network.heal(LEADER, 2)
     cluster.wait(lambda: len(results) == len(sent))
