@@ -4,6 +4,7 @@ import shutil
 from contextlib import ExitStack
 
 import pytest
+from confluent_kafka.admin import ConfigResource, ResourceType
 
 from tests.cluster.kafka_cluster import Cluster
 from tests.cluster.verifiable_writer import Writer, compare_replicas, verify_records
@@ -12,13 +13,19 @@ from tests.support.zookeeper import needs_zookeeper, running_zookeeper
 
 pytestmark = [pytest.mark.long, needs_zookeeper]
 
+TWO_COPIES = {"min.insync.replicas": "2"}
 
-@pytest.mark.parametrize("wipes", [False, True], ids=["same disks", "new disks"])
-def test_each_broker_rejoins_the_isrs_of_both_versions(tmp_path, wipes):
+
+@pytest.mark.parametrize(
+    ("settings", "wipes"),
+    [({}, False), (TWO_COPIES, False), (TWO_COPIES, True)],
+    ids=["defaults", "same disks", "new disks"],
+)
+def test_each_broker_rejoins_the_isrs_of_both_versions(tmp_path, settings, wipes):
     source = unpack(PREVIOUS_RELEASE, tmp_path)
     with ExitStack() as stack:
         zookeeper = stack.enter_context(running_zookeeper(tmp_path / "zookeeper"))
-        cluster = Cluster(zookeeper, tmp_path, settings={"min.insync.replicas": "2"})
+        cluster = Cluster(zookeeper, tmp_path, settings=settings)
         stack.callback(cluster.stop)
         for member in cluster.members.values():
             launch_release(member, source)
@@ -34,7 +41,10 @@ def test_each_broker_rejoins_the_isrs_of_both_versions(tmp_path, wipes):
                 shutil.rmtree(member.data_dir)
             member.start()
             cluster.wait_for_isr("t", 3)
-        writer.stop()
+        writer.stop()  # fails if any write has failed
         verify_records(writer)
         assert compare_replicas(cluster, "t") > 0
         assert "Leader rejected a replica fetch" not in cluster.logs()
+        topic = ConfigResource(ResourceType.TOPIC, "t")
+        admin = cluster.admin()
+        assert admin.describe_configs([topic])[topic].result(60)["min.insync.replicas"].value == "2"
