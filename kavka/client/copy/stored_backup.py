@@ -6,10 +6,12 @@ from kavka.client.copy.model import CopyError
 from kavka.client.copy.report import Report
 from kavka.client.copy.stored import KEY_OPTION, Cipher, Item, Stored, counts, seal, summary, unseal
 from kavka.client.copy.stored_access import Reading, StoredAccess, is_denial
+from kavka.config.min_isr import MIN_ISR
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.messages.k30018_read_stored_data import BROKERS
 
 _THROTTLES: Final = ("leader.replication.throttled.rate", "follower.replication.throttled.rate")
+_SET_BY_KAFKA: Final = Item(BROKERS, "", MIN_ISR, "1")  # Kafka 4 stores it unasked
 _KAFKA: Final = (
     "Passwords, delegation tokens and secret settings, which Kafka does not give out. Create the "
     "users with kavka users set."
@@ -87,12 +89,14 @@ async def _read(
 async def _take_configs(source: StoredAccess, report: Report, *, wants_secrets: bool) -> Stored:
     """Return what a cluster offers through Kafka's protocol."""
     items, denied = await source.read_configs()
-    stored = Stored([each for each in items if _is_wanted(each)])
+    is_kavka = await source.is_kavka()
+    if not is_kavka:
+        items = [each for each in items if each != _SET_BY_KAFKA]
+    stored = Stored(list(filter(_is_wanted, items)))
     if denied:
         stored.notes.append(
             f"The configs of the groups {', '.join(denied)}, which need DescribeConfigs on them."
         )
-    is_kavka = await source.is_kavka()
     stored.notes.append(_OLD_KAVKA if is_kavka else _KAFKA)
     if is_kavka and wants_secrets:  # an upgrade would give them
         report.add_lost(_OLD_KAVKA)
@@ -102,7 +106,4 @@ async def _take_configs(source: StoredAccess, report: Report, *, wants_secrets: 
 
 
 def _is_wanted(item: Item) -> bool:
-    if item.kind != BROKERS:
-        return True
-    is_unasked = (item.name, item.key, item.value) == ("", "min.insync.replicas", "1")  # Kafka 4's
-    return not is_unasked and item.key not in _THROTTLES  # those last only for a reassignment
+    return item.kind != BROKERS or item.key not in _THROTTLES  # they last only for a reassignment
