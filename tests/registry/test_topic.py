@@ -380,3 +380,19 @@ def test_an_abandoned_deletion_cannot_run_after_a_confirmed_registration(cluster
         assert await node.call("GET", versions("s")) == [1]
 
     run(cluster, 1, scenario)
+
+
+def test_a_refused_change_blocks_no_known_schema_below_the_minimum_isr():
+    async def scenario(first, second):
+        assert await first.register("s", avro("a")) == 1
+        await asyncio.to_thread(cluster.stop, 2)
+        assert await first.register("other", avro("b")) == 50001
+        assert (await first.call("DELETE", "/subjects/s"))["error_code"] == 50001
+        for node in (first, second):
+            assert await node.register("s", avro("a")) == 1
+
+    with KavkaCluster(2, {"cluster.id": "ours"}) as cluster:
+        cluster.create_topic("_schemas", config={**COMPACT, "min.insync.replicas": 2})
+        if cluster.leader("_schemas") != 1:
+            cluster.move_leader("_schemas", to=1)
+        run(cluster, 2, scenario)
