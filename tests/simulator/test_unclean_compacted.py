@@ -456,7 +456,7 @@ def test_a_log_that_was_truncated_into_a_gap_keeps_its_end(is_clean, failing_cop
 def test_all_replicas_end_with_the_same_values(seed):
     """The followers are killed so soon that their stored high watermarks can be outdated."""
     rng = random.Random(seed)
-    cluster = compacted(unclean_leader_election_enable="true", seed=seed)
+    cluster = compacted(unclean_leader_election_enable="true", min_insync_replicas="1", seed=seed)
 
     def write(most):
         for _ in range(rng.randint(0, most)):
