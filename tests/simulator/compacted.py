@@ -50,6 +50,7 @@ SETTINGS = {
     "log.cleaner.backoff.ms": "500",
     "log.cleaner.min.cleanable.ratio": "0.01",
     "log.cleaner.dedupe.buffer.size": "2000000",
+    "min.insync.replicas": "1",  # writes go on while two replicas are away
     "producer.id.expiration.ms": "500",  # compaction keeps an active producer's last marker
     "producer.id.expiration.check.interval.ms": "500",
     "replica.fetch.max.bytes": "700",  # a copy takes many requests, as that of a real log does
