@@ -28,16 +28,17 @@ async def store_losses(
     broker_id: int,
     logs: LogManager,
     topics: Mapping[str, TopicNode | None],
-    incomplete: Container[TopicPartition],
+    suspects: Container[TopicPartition],
     time_ms: int,
 ) -> None:
-    """Store a loss for each ``incomplete`` log that has no other replica.
+    """Store a loss for each of the ``suspects`` that has no other replica.
 
     Call this after ``leave_isrs``, and before the evidence of a loss is erased. Raises StoreError.
     """
     # Otherwise, a log that is missing may be intact on a disk that is not mounted.
     has_new_disk = any(each.is_replaced for each in logs.directories)
-    are_missing_logs_lost = logs.directories.lost_unsynced_writes and not has_new_disk
+    has_all_disks = not has_new_disk and not logs.directories.offline_reasons()
+    are_missing_logs_lost = logs.directories.lost_unsynced_writes and has_all_disks
 
     def add_loss(offset: int, log_epoch: int, state: StateNode) -> StateNode:
         loss = Loss(state.leader_epoch + 1, offset, time_ms)
@@ -45,7 +46,7 @@ async def store_losses(
 
     changes: dict[PartitionWithId, StateChange] = {}
     for (tp, topic_id), replicas in replicas_of(topics, broker_id).items():
-        if replicas > 1 or tp not in incomplete:
+        if replicas > 1 or tp not in suspects:
             continue
         if (log := logs.get(tp)) is not None:
             end = end_after_lost_tail(log)

@@ -248,6 +248,22 @@ def test_an_offset_is_lowered_although_the_clock_is_behind_after_the_power_loss(
     assert site.run(application.committed("input")) == 4
 
 
+def test_an_offset_is_lowered_although_the_operator_has_turned_on_syncing_before_the_start():
+    site, application = with_unsynced_tail()
+    site.nodes[1].settings["log.flush.interval.messages"] = "1"
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == 1
+
+
+def test_a_standalone_broker_lowers_offsets_with_a_fixed_protocol_version():
+    site, application = with_unsynced_tail(inter_broker_protocol_version="2.3")
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == 1
+    site.run(application.commit("input", 4))
+    restart(site)
+    assert site.run(application.committed("input")) == 4
+
+
 def test_offsets_are_lowered_if_the_coordinator_first_lacks_descriptors(monkeypatch):
     site, application = with_unsynced_tail()
 
