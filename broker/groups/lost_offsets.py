@@ -1,8 +1,11 @@
 """The lowering of committed offsets that have outlived their records.
 
 A coordinator lowers an offset when it serves it, from the losses in the partition's metadata. It
-writes nothing and asks no other broker, so every coordinator gives the same answer, whether or not
+needs no write and asks no other broker, so every coordinator gives the same answer, whether or not
 it was running at the loss.
+
+A standalone broker also stores the lowered offsets after a power loss, for readers of the log and
+because metadata can forget a loss. A cluster does not, since a longer log can still undo the loss.
 
 A commit that followed a loss is a position among the new records, and stays. Any one of three signs
 shows that order:

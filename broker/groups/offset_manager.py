@@ -285,6 +285,32 @@ class OffsetManager:
             records.offset_headers(self._topics.id_of(partition.topic), value),
         )
 
+    def store_lowered(self, group_id: str) -> None:
+        """Commit a group's lowered offsets, so that they no longer depend on the metadata.
+
+        An offset that is not stored is still lowered when it is served.
+        """
+        group = self._registry.find(group_id)
+        if group is None:
+            return
+        stale = self._registry.owner_of(group_id).stale_offsets(group)
+        pending = group.offsets.unstable()  # a new commit would supersede these
+        for partition, value in list(group.offsets):
+            losses = self._topics.losses(*partition)
+            lower = lowered(value, losses)
+            if lower == value or partition in stale or partition in pending:
+                continue
+            log.warning(
+                "Lowered a committed offset whose records were lost group=%.128s partition=%s "
+                "from=%d to=%d",
+                group_id,
+                partition,
+                value.offset,
+                lower.offset,
+            )
+            offsets = [(partition, after_losses(lower, losses))]
+            self._append_commit(group, offsets, None, {}, lambda _: None)
+
     # -- reading ----------------------------------------------------------------------------
 
     def fetch(

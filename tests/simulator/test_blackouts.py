@@ -6,7 +6,9 @@ import random
 
 import pytest
 
+from kavka.broker.groups.cleanup import GroupCleanup
 from kavka.broker.groups.coordinator import GroupCoordinator
+from kavka.config import limits
 from kavka.protocol.messages import k20_delete_topics as k20
 from kavka.protocol.records import batch
 from kavka.protocol.topics import GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, TopicPartition
@@ -246,6 +248,36 @@ def test_an_offset_is_lowered_although_the_clock_is_behind_after_the_power_loss(
     site.run(application.commit("input", 4))
     restart(site)
     assert site.run(application.committed("input")) == 4
+
+
+def test_an_idle_group_stays_lowered_when_its_partition_forgets_the_loss(monkeypatch):
+    monkeypatch.setattr(limits, "LOSSES_KEPT", 1)
+    site, application = with_unsynced_tail()
+    restart(site, "coordinators")
+    for _ in range(5):
+        site.run(application.produce("input", b"new"))
+    site.write_back()
+    restart(site, "coordinators")
+    assert [each.offset for each in site.zookeeper.state(TopicPartition("input", 0)).losses] == [6]
+    assert site.run(application.committed("input")) == 1
+
+
+def test_a_lowered_offset_that_cannot_be_stored_is_served_all_the_same():
+    site, application = with_unsynced_tail()
+    limit = {"max.message.bytes": "70"}
+    site.run(application.configure(TOPIC_RESOURCE, GROUP_METADATA_TOPIC, limit))
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == 1
+
+
+def test_storing_a_lowered_offset_leaves_a_deleted_topics_offset_deleted(monkeypatch):
+    site, application = with_unsynced_tail()
+    monkeypatch.setattr(GroupCleanup, "_queue_purge", lambda *_: None)
+    request = k20.DeleteTopicsRequest(topic_names=["input"], timeout_ms=2000)
+    site.run(application.call(None, request, k20.DeleteTopicsResponse, 3))
+    site.run(application.create("input", {}))
+    restart(site, "coordinators")
+    assert site.run(application.committed("input")) == -1
 
 
 def test_an_offset_is_lowered_although_the_operator_has_turned_on_syncing_before_the_start():
