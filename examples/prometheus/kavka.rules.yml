@@ -359,7 +359,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Records may have been lost"
-          description: "The broker's log lists all these partitions. Their groups can skip new records: stop each group that is past the named offset, and run kavka groups reset-offsets GROUP -t TOPIC:PARTITION --to-offset OFFSET --execute. If no offset is named, rewind with --to-datetime. Consumer groups that have not committed since are rewound for you. Transactions of that time may be incomplete: check their results, and run kavka transactions find-hanging --topic TOPIC. Restart failed producers, and send the missing records again."
+          description: "The broker's log lists all these partitions. Their groups can skip new records: stop each group that is past the named offset, and run kavka groups reset-offsets GROUP -t TOPIC:PARTITION --to-offset OFFSET --execute. If no offset is named, rewind with --to-datetime. Consumer groups that have not committed since are usually rewound too. Transactions of that time may be incomplete: check their results, and run kavka transactions find-hanging --topic TOPIC. Restart failed producers, and send the missing records again."
       - alert: KavkaDiskUsage
         expr: dms_broker_disk_usage > 85
         for: 2m
