@@ -52,6 +52,7 @@ SUPERVISED = {
     "broker/embed.py": (1, "raises the thread's error from start() or stop()"),
     "broker/controlled_time.py": (1, "hands the thread's error to the task that awaits it"),
     "broker/requests/admin_fence.py": (1, "its request awaits the task, or cancels it"),
+    "broker/produce/walk_compiler.py": (2, "awaits both, and logs a failed compilation"),
     "broker/logging/watchdog.py": (1, "restarts its loop"),
     "broker/console_host/child.py": (1, "ManagementHost restarts the process"),
     "replication/store/monitor.py": (1, "awaits the task, or reports its failure"),
