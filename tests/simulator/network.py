@@ -157,11 +157,13 @@ class Network:
         link.client.protocol.connection_made(link.client)
         return link.client, link.client.protocol
 
-    async def connect(self, broker_id: int, timeout: float) -> BrokerClient:
+    async def connect(
+        self, broker_id: int, timeout: float, client_id: str = "client"
+    ) -> BrokerClient:
         """Connect from the running loop to a broker."""
         return await BrokerClient.connect(
             BrokerAddress(broker_id, host_of(broker_id), PORT),
-            "client",
+            client_id,
             request_timeout=timeout,
             connect_timeout=timeout,
         )

@@ -3,6 +3,8 @@
 import pytest
 
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages import k27_write_txn_markers as k27
+from kavka.protocol.messages import k84_read_share_group_state as k84
 from kavka.replication import znodes
 from kavka.replication.store.base import Delete
 from tests.simulator import node, store
@@ -180,3 +182,44 @@ def test_a_deletion_of_share_state_spares_the_next_state():
         link.release()
     pass_time(cluster, 1)
     assert caller.run(persister.read(key, 0)).start_offset == 7
+
+
+def imitate(cluster, sender, receiver, request, response_class, version):
+    """Send a request with a broker's client id, as a broker of another cluster could."""
+
+    async def send():
+        link = await cluster.network.connect(receiver, 10.0, str(sender))
+        await link.send(request, response_class, version, 15.0)
+        link.close()
+
+    cluster.run(send())
+
+
+def test_a_live_coordinator_sends_a_dropped_marker_again(caplog):
+    client = Client()
+    cluster, producer = client.cluster, client.producer
+    assert producer.end(True) is ErrorCode.NONE  # opens the connection for markers
+    cluster.wait(lambda: producer.add("t") == [ErrorCode.NONE])
+    assert producer.produce("t", b"committed") is ErrorCode.NONE
+    request = k27.WriteTxnMarkersRequest()
+    imitate(cluster, COORDINATOR, LEADER, request, k27.WriteTxnMarkersResponse, 0)
+
+    log = cluster.log(LEADER)
+    with caplog.at_level("INFO", "kavka"):
+        assert producer.end(True) is ErrorCode.NONE
+        cluster.wait(lambda: log.last_stable_offset == log.log_end_offset)
+    assert caplog.text.count("has replaced this connection") == 1
+
+
+def test_a_live_broker_sends_dropped_share_state_again(caplog):
+    caller = Caller()
+    caller.run(caller.broker.share_persister.read(KEYS[0], 0))  # opens the connection
+    ends = caller.broker.node_id, caller.coordinator.broker_id
+    request = k84.ReadShareGroupStateRequest()
+    imitate(caller.cluster, *ends, request, k84.ReadShareGroupStateResponse, 0)
+
+    with caplog.at_level("INFO", "kavka"):
+        caller.acknowledge(range(5))
+        caller.wait_for_results(5)
+    assert caller.results == [(offset, None) for offset in range(5)]
+    assert caplog.text.count("has replaced this connection") == 1
