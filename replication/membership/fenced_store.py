@@ -12,15 +12,17 @@ from collections.abc import Callable, Sequence
 from operator import itemgetter
 from typing import Any
 
-from kavka.replication import starts
-from kavka.replication.membership.registration import Replaced, failed_start_check
+from kavka.replication import starts, znodes
+from kavka.replication.membership.registration import Replaced
 from kavka.replication.store.base import (
     ANY_VERSION,
+    BadVersion,
     Create,
     Delete,
     MetadataStore,
     MultiFailed,
     MultiResult,
+    NoNode,
     Operation,
     SessionEvent,
     SetData,
@@ -113,8 +115,20 @@ class FencedStore:
         outcome.add_done_callback(lambda _: sent.cancel())  # a queued write is then never sent
         return outcome
 
-    def _reject(self, cause: StoreError) -> Exception:
-        error = failed_start_check(self._broker_id, cause)
-        if isinstance(error, Replaced):
-            self.on_replaced(error)
+    def _reject(self, cause: StoreError) -> StoreError:
+        """Return the error for a write whose check has failed, and report a replacement."""
+        if isinstance(cause, BadVersion):
+            error = Replaced(
+                f"Another process has started with broker.id={self._broker_id} and replaced this "
+                "one. Keep this one stopped or, if that was a mistake, stop the other and start "
+                "this one again"
+            )
+        elif isinstance(cause, NoNode):
+            error = Replaced(
+                f"The znode {znodes.start_path(self._broker_id)} was deleted, so another process "
+                "may have replaced this one. If none has, start this broker again"
+            )
+        else:
+            return cause
+        self.on_replaced(error)
         return error

@@ -7,7 +7,8 @@ writes: the kernel never writes those pages again.
 
 A replaced process must not make its own disk look like the latest. A new generation is therefore
 ZooKeeper's plus the start number, which is higher in the replacement, and the writes check that
-number. A process that has no number yet changes no generation: it only adds its disks' failures.
+number (``fenced_store.py``). A process that has no number yet changes no generation: it only adds
+its disks' failures.
 
 ``kavka cluster recover`` erases the history, or leaves that of a backup. Later generations
 therefore begin at the time of the recovery, which puts them above those of every earlier disk. The
@@ -20,21 +21,11 @@ import asyncio
 import contextlib
 from typing import Final
 
-from kavka.replication import starts, znodes
-from kavka.replication.membership.registration import Replaced, failed_start_check
+from kavka.replication import znodes
 from kavka.replication.stale_disks.rollback import is_behind, stored_count
-from kavka.replication.store.base import (
-    BadVersion,
-    Create,
-    MetadataStore,
-    MultiFailed,
-    NodeExists,
-    NoNode,
-    Operation,
-    SetData,
-    StoreError,
-)
+from kavka.replication.store.base import BadVersion, MetadataStore, NodeExists, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
+from kavka.replication.store.sync import sync
 from kavka.replication.znodes import BadNode, DirectoryRecord
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
@@ -108,7 +99,7 @@ class DiskHistory:
     async def catch_up(self, start: int) -> None:
         """Compare again, if another process has begun a generation since ``load``.
 
-        Call this once the start number has been raised to ``start``. Raises Replaced or StoreError.
+        Call this once the store checks the start number ``start``. Raises Replaced or StoreError.
         """
         with contextlib.suppress(NoNode, BadNode):  # ``load`` has handled both
             data, _ = await self._store.get(self._path)
@@ -116,8 +107,8 @@ class DiskHistory:
             if _latest_generation(stored) > _latest_generation(self._records):
                 self._records = self._with_failures(stored)
                 self._compare_generations()
-        # After the read, so that our generation never builds on that of a replacement.
-        await self._apply(start)
+        # This fails after a replacement, on whose generation ours must never build.
+        await sync(self._store, znodes.STARTS)
         self._start = start  # last, because it lets our records replace the stored ones
 
     def _compare_generations(self) -> None:
@@ -208,7 +199,7 @@ class DiskHistory:
     async def _record_failure(self) -> None:
         try:
             await self._write()
-        except (Replaced, StoreError) as error:
+        except StoreError as error:
             log.error("Failed to save a log directory failure in ZooKeeper error=%s", error)
 
     async def _write(self) -> None:
@@ -216,7 +207,7 @@ class DiskHistory:
             if self._start is None:
                 await self._add_failures()
             else:
-                await self._replace(self._start)
+                await self._replace()
 
     async def _add_failures(self) -> None:
         """Mark the failed directories in the stored history, which may be newer than ours."""
@@ -248,19 +239,10 @@ class DiskHistory:
         }
         return {**records, **failures}
 
-    async def _replace(self, start: int) -> None:
+    async def _replace(self) -> None:
         body = znodes.encode_log_dirs(self._records)
         try:
-            await self._apply(start, SetData(self._path, body))
+            await self._store.set(self._path, body)
         except NoNode:
             with contextlib.suppress(NodeExists):  # resent after a lost response
-                await self._apply(start, Create(self._path, body))
-
-    async def _apply(self, start: int, *writes: Operation) -> None:
-        """Check that ``start`` is the latest number, in one transaction with the writes."""
-        try:
-            await self._store.multi([starts.require_latest(self._broker_id, start), *writes])
-        except MultiFailed as failure:
-            if failure.index == 0:
-                raise failed_start_check(self._broker_id, failure.error) from None
-            raise failure.error from None
+                await self._store.create(self._path, body)
