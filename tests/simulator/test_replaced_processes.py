@@ -206,12 +206,14 @@ def test_it_acknowledges_nothing_at_a_leader_that_has_restarted_within_its_epoch
     assert cluster.log(1).high_watermark == new.log(TP).log_end_offset
 
 
-def test_it_acknowledges_nothing_while_its_replacement_is_only_eligible():
+def test_it_acknowledges_nothing_while_its_replacement_is_only_eligible(monkeypatch):
     cluster = with_records(log_flush_interval_messages="1")
     hang_outside_the_isr(cluster)
     leader, epoch = cluster.nodes[1], state(cluster).leader_epoch
     lagging = leader.process.store
-    pass_time(cluster, 10)  # no earlier write must hold the leader's read back
+    # No write, such as that of a change count, must hold the leader's read back.
+    monkeypatch.setattr(leader.process.broker.rollback, "note_change", lambda: None)
+    pass_time(cluster, 10)
     lagging.stall()  # so that the leader reads the old number
     new = second_process(cluster)
     cluster.world.run(cluster.world.now + 30, lambda: 2 in leader.partition(TP).isr.maximal)
