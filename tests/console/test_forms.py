@@ -210,6 +210,12 @@ def test_a_confirmation_spares_a_new_topic_of_the_same_name(browser, path, field
     browser.request("DELETE", f"{API}/topics/reborn")
 
 
+def test_a_confirmation_does_not_repeat_the_previous_success(browser):
+    page = submit(browser, "/tasks?note=deleted", do="delete", task="next").text
+    assert 'name="sure"' in page and "Deleted." not in page
+    assert 'href="?">Cancel' in page
+
+
 def test_a_finished_reassignment_is_not_reported_as_cancelled(browser):
     moving = json.dumps({"partitions": [{"topic": NAME, "partition": 0}]})
     shown = submit(browser, "/reassignments", do="cancel", moving=moving).text

@@ -109,8 +109,8 @@ def test_alarms_are_html_escaped(monkeypatch: pytest.MonkeyPatch) -> None:
         url = SimpleNamespace(path="/alarms")
         call = SimpleNamespace(
             app=SimpleNamespace(alarms=alarms, open=True, broker_id=1), optional_user=None,
-            query={}, request=SimpleNamespace(url=url, cookies={}, headers={}), form_token="",
-            instance_name="orders", cluster_operations=None,
+            query={}, request=SimpleNamespace(method="GET", url=url, cookies={}, headers={}),
+            form_token="", instance_name="orders", cluster_operations=None,
         )  # fmt: skip
         return (await show_alarms(call)).body.decode()
 

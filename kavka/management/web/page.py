@@ -110,7 +110,7 @@ def page(
                 for heading, entries in MENU
             ],
             menu_entry=entry_of(here),
-            note=NOTES.get(call.query.get(_NOTE, "")),
+            note=_note(call),
             notices=_notices(call),
             theme=theme if theme in _THEMES else None,
             ui=environment.get_template("components.html").make_module(shared),
@@ -120,6 +120,11 @@ def page(
     if "lang" in call.query:
         response.set_cookie("lang", language, samesite="strict", max_age=31_536_000)
     return response
+
+
+def _note(call: Call) -> str | None:
+    """Return the flash message. A form is sent to its page's URL, which can name an earlier one."""
+    return NOTES.get(call.query.get(_NOTE, "")) if call.request.method == "GET" else None
 
 
 def page_language(call: Call) -> str:
