@@ -5,7 +5,7 @@ from playwright.sync_api import expect
 
 from tests.chromium.session import PASSWORD, UserSession, accessibility_faults
 from tests.support import secured
-from tests.support.broker_process import running_broker
+from tests.support.broker_process import free_port, running_broker
 
 RULE = {"name": "Late", "figure": "topic_messages_remained", "comparison": ">", "threshold": 5}
 
@@ -113,6 +113,18 @@ def test_an_error_names_its_field_and_the_retry_works(user):
     )
     user.press("=save", hours="08:00-18:00")
     assert "08:00-18:00" in user.text
+
+
+def test_a_channel_can_be_added_after_a_failed_test(user):
+    target = {"kind": "webhook", "url": f"http://127.0.0.1:{free_port()}/"}
+    user.api("PUT", "/channels/closed", {"name": "Closed", "target": target, "enabled": False})
+    page = user.page
+    page.goto("/alarms/channels")
+    page.get_by_role("row", name="Closed").get_by_role("button", name="Send test").click()
+    expect(page.get_by_role("alert")).to_contain_text("could not be delivered")
+    page.get_by_text("Add channel").first.click()
+    assert page.locator("#channel").is_visible()
+    assert page.input_value("#channel [name=id]") == ""
 
 
 def test_reloading_a_preview_returns_to_the_topic(user):

@@ -28,6 +28,7 @@ from tests.java import JVM_FLAGS
 from tests.support.broker_process import BrokerProcess, wait_for
 from tests.support.browser import Browser, HttpResponse
 from tests.support.console_api import CERTIFICATES, task_of, upload
+from tests.support.console_forms import form_in
 from tests.support.prerequisites import needs_programs
 from tests.support.tls_broker import TlsBroker, generate, tls_broker, values
 
@@ -106,13 +107,15 @@ def test_a_certificate_is_shown_checked_and_replaced(
         https_browser, "POST", PAGE, form_token=token, key_store=store, key_store_password=password
     )
     assert "Install this certificate?" in checked.text
-    steps = unescape(re.findall(r'name="steps" value="([^"]+)"', checked.text)[0])
+    form = form_in(https_browser, PAGE, checked.text)
+    steps = form.fields["steps"]
     assert served(secured) == before
-    done = https_browser.form(f"{PAGE}:replace", {"form_token": token, "steps": steps})
+    done = form.send()
     assert (done.status, done.headers["location"]) == (303, "/tasks?note=task")
     wait_for("the new certificate", lambda: served(secured) != before)
     wait_for("the console's new certificate", lambda: accepted(https_browser, certs / "ca.crt"))
     assert https_browser.get(CERTIFICATES).json["cert_replaced"]
+    assert "changed after the page was loaded" in form.submit(form_token=token)  # no repeat
 
     audit = https_browser.get("/api/v1/audit?contains=StageCertificates").json["entries"]
     assert {each["result"] for each in audit} == {"done", "failed"}

@@ -85,6 +85,18 @@ def test_a_channel(browser, target):
     assert api(browser, "GET", "/channels")["channels"] == {}
 
 
+def test_the_heartbeat(browser):
+    page, port = "/alarms/channels", free_port()
+    open_form(browser, page, "heartbeat").submit(heartbeat=f"http://127.0.0.1:{port}/")
+    setting = open_form(browser, page, "heartbeat")
+    deletion = form_in(browser, page, open_form(browser, page).send().text)
+    api(browser, "PUT", "/heartbeat", {"url": f"http://localhost:{port}/"})
+    assert CHANGED in deletion.submit()
+    assert CHANGED in setting.submit(heartbeat=f"http://127.0.0.1:{port}/other")
+    assert api(browser, "GET", "/heartbeat")["host"] == "localhost"
+    assert "No heartbeat" in form_in(browser, page, open_form(browser, page).send().text).submit()
+
+
 def test_a_quota(browser):
     def save(**values):
         api(browser, "PUT", "/quotas", {"entity": {"user": "q"}, "values": values})

@@ -7,9 +7,10 @@ import pytest
 
 from kavka.management.instances import operations
 from kavka.management.instances.home import Folder
-from tests.instances.conftest import finish
+from tests.instances.conftest import created, finish
 from tests.support.broker_process import wait_for
 from tests.support.browser import Browser
+from tests.support.console_forms import form_in
 from tests.support.console_pages import MARKUP, submit
 
 
@@ -57,9 +58,14 @@ def test_an_instance_is_created_edited_and_deleted(browser: Browser, instance: F
     assert "and all their data?" in confirmation.text
     wrong = submit(browser, "/instances", do="deleted", instance="made-here", confirm="orders")
     assert "Nothing was deleted" in wrong.text
-    submit(browser, "/instances", do="deleted", instance="made-here", confirm="made-here")
+    form_in(browser, "/instances", wrong.text).submit(confirm="made-here")
     wait_for("the end", lambda: browser.get(page).status == 404)
     assert "made-here" not in browser.get("/instances").text
+
+    again = created(instance.home, "made-here", brokers=1)
+    stale = form_in(browser, "/instances", confirmation.text)
+    assert "Instance made-here was created again" in stale.submit(confirm="made-here")
+    assert again.read().work is None
 
 
 def test_a_restart_is_scheduled_and_cancelled(browser: Browser, instance: Folder) -> None:

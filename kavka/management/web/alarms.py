@@ -1,6 +1,7 @@
 """Pages for alarms, alarm rules and notification channels."""
 
 import glob
+import json
 import re
 import secrets
 from collections.abc import Iterable, Mapping
@@ -25,6 +26,7 @@ from kavka.management.alarms.wording import (
     value_of,
 )
 from kavka.management.api.alarms import (
+    HeartbeatInfo,
     NewChannel,
     NewHeartbeat,
     NewRule,
@@ -45,7 +47,7 @@ from kavka.management.api.alarms import (
 )
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
-from kavka.management.web.edits import deleted, editable, input_text, merge
+from kavka.management.web.edits import conflict, deleted, editable, input_text, merge, outdated
 from kavka.management.web.forms import ungrouped
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import plain, tr
@@ -235,14 +237,27 @@ async def _render_channels(
     by_id = listed.channels
     if fields is None:
         fields = {"on_raise": True, "on_clear": True, "enabled": True}
-        if name and name not in by_id and not error:
+        if name and name not in by_id:
             raise Problem(404, "RESOURCE_NOT_FOUND", tr("Channel not found"))
-        if name in by_id:
+        if name:
             fields = editable(_channel_inputs(by_id[name]))
+    heartbeat = await show_heartbeat(call)
     return page(
         call, "channels", channels=by_id, id=name, values=fields, error=error, levels=LEVELS,
-        place=_destination, results=listed.last_results, heartbeat=await show_heartbeat(call),
+        place=_destination, results=listed.last_results, heartbeat=heartbeat,
+        heartbeat_shown=json.dumps(_heartbeat_inputs(heartbeat)),
     )  # fmt: skip
+
+
+def _heartbeat_inputs(heartbeat: HeartbeatInfo) -> dict[str, str]:
+    return {"host": heartbeat.host or ""}  # the rest of the URL is a secret
+
+
+async def _require_same_heartbeat(call: Call) -> None:
+    """Raise Problem if the heartbeat goes to a host that the submitted page did not show."""
+    current = await show_heartbeat(call)
+    if current.host and outdated(await call.form(), _heartbeat_inputs(current)):
+        raise conflict()
 
 
 def _destination(channel: Channel) -> str:
@@ -284,12 +299,14 @@ async def change_channels(call: Call) -> Response:
                 await delete_channel(call, name)
                 return redirect("/alarms/channels", "deleted")
             case "heartbeat":
+                await _require_same_heartbeat(call)
                 await save_heartbeat(
                     call,
                     msgspec.convert({"url": fields.get("heartbeat", "").strip()}, NewHeartbeat),
                 )
                 return redirect("/alarms/channels", "changed")
             case "stop-heartbeat":
+                await _require_same_heartbeat(call)
                 effect = tr("The service that receives the heartbeat will report an outage.")
                 if confirmation := await confirmation_page(
                     call, tr("Delete"), [tr("Heartbeat")], effect
@@ -302,8 +319,9 @@ async def change_channels(call: Call) -> Response:
                 return redirect("/alarms/channels", "sent")
         note = await _save_channel(call, name, fields)
     except Exception as failure:
-        submitted = None if fields.get("do") in ("test", "heartbeat") else dict(fields)
-        return await _render_channels(call, name, submitted, form_error(failure))
+        if fields.get("do", "save") != "save":
+            return await _render_channels(call, "", error=form_error(failure))
+        return await _render_channels(call, name, dict(fields), form_error(failure))
     return redirect("/alarms/channels", note)
 
 

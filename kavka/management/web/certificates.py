@@ -1,5 +1,7 @@
 """The certificates page: view the brokers' certificates, and review and install new ones."""
 
+import json
+
 import msgspec
 from starlette.responses import Response
 
@@ -10,6 +12,7 @@ from kavka.management.http.routes import Call, get, post
 from kavka.management.http.signature import parse_upload
 from kavka.management.problems import Problem
 from kavka.management.tasks.broker_settings import Changes
+from kavka.management.web.edits import conflict, outdated
 from kavka.management.web.page import form_error, page, redirect
 from kavka.runtime.texts import tr
 from kavka.security.tls import der
@@ -25,16 +28,28 @@ async def certificates(call: Call) -> Response:
 
 
 async def _render(call: Call, error: str = "", plan: RotationPlan | None = None) -> Response:
+    found = await api.certificates(call)
     return page(
         call,
         "certificates",
-        found=await api.certificates(call),
+        found=found,
+        shown=json.dumps(_fingerprints(found)),
         admin=await has_role(call, "admin"),
         plan=plan,
         steps="" if plan is None else msgspec.json.encode(plan.steps).decode(),
         authorities="" if plan is None else msgspec.json.encode(plan.authorities).decode(),
         error=error,
     )
+
+
+def _fingerprints(found: api.Certificates) -> dict[str, str]:
+    """Return the fingerprints of the certificates that each listener uses and trusts."""
+    return {
+        f"{each.listener}-{each.broker}": " ".join(
+            sorted(one.sha256 for one in (*each.certificates, *each.authorities))
+        )
+        for each in found.listeners
+    }
 
 
 @post(_PATH)
@@ -63,6 +78,8 @@ async def replace(call: Call) -> Response:
         has_valid_steps = bool(steps) and all(map(_only_certificates, steps))
         if not has_valid_steps or not all(map(_is_certificate, authorities)):
             raise Problem(400, "INVALID_REQUEST", tr("Unknown form action"))
+        if outdated(fields, _fingerprints(await api.certificates(call))):
+            raise conflict()
         await api.update_client_files(call, authorities)
         await api.start_installation(call, steps)
     except Exception as failure:

@@ -57,7 +57,7 @@ def merge(
     Raises Problem if another user has given one of the changed fields a different value meanwhile.
     Each of ``together`` names fields that count as one, such as a number and its unit.
     """
-    shown = shown_values(fields) or current
+    shown = _shown(fields) or current
     merged = {**fields, **current}
     for name in current:
         group = [each for each in _group_of(name, together) if each in current]
@@ -68,6 +68,15 @@ def merge(
             raise conflict(next(e for e in group if _values(shown, [e]) != _values(current, [e])))
         merged[name] = fields.get(name, "")
     return Edit(merged, {name for name in current if merged[name] != current[name]})
+
+
+def outdated(fields: Mapping[str, str], current: Mapping[str, str]) -> list[str]:
+    """Return the names whose ``current`` value differs from the one that a submitted form showed.
+
+    It serves forms that act on what they showed as a whole, such as a confirmation.
+    """
+    shown = _shown(fields)
+    return [name for name, value in current.items() if shown.get(name, value) != value]
 
 
 def conflict(field: str | None = None) -> Problem:
@@ -85,8 +94,7 @@ def deleted() -> Problem:
     return Problem(404, ErrorCode.RESOURCE_NOT_FOUND.name, message)
 
 
-def shown_values(fields: Mapping[str, str]) -> dict[str, str]:
-    """Return the values that a submitted form showed."""
+def _shown(fields: Mapping[str, str]) -> dict[str, str]:
     return msgspec.json.decode(fields.get(SHOWN) or "{}", type=dict[str, str])
 
 

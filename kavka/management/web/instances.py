@@ -1,5 +1,6 @@
 """Instance pages: the list of instances on this host, their details, and forms to manage them."""
 
+import json
 import re
 
 import msgspec
@@ -30,7 +31,7 @@ from kavka.management.instances.instance import rule_of
 from kavka.management.instances.operations import InstanceSpec, InstanceUpdate
 from kavka.management.instances.states import State
 from kavka.management.problems import Problem
-from kavka.management.web.edits import editable, input_text, merge
+from kavka.management.web.edits import editable, input_text, merge, outdated
 from kavka.management.web.forms import converted
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
 from kavka.runtime.texts import tr
@@ -111,13 +112,10 @@ async def submit_list(call: Call) -> Response:
             return await _render_list(call, tr("Select at least one instance."))
         if confirmation := await _confirm_interruption(call, action, names):
             return confirmation
-        if action == "delete":
-            return page(call, "instances_delete", names=names, error="")
-        if action == "deleted":
-            typed = re.split(r"[\s,]+", fields.get("confirm", [""])[0].strip())
-            if sorted(typed) != sorted(names):
-                error = tr("The names do not match. Nothing was deleted.")
-                return page(call, "instances_delete", status=400, names=names, error=error)
+        if action in ("delete", "deleted") and (
+            confirmation := await _confirm_deletion(call, names)
+        ):
+            return confirmation
         request = {"action": action.replace("deleted", "delete"), "instances": names}
         body = msgspec.convert({**request, "confirm": names}, InstanceAction)
         results = await act(call, body)
@@ -144,6 +142,30 @@ async def _confirm_interruption(call: Call, action: str, names: list[str]) -> Re
         return None
     title, effect = _INTERRUPTIONS[action]
     return await confirmation_page(call, title, names, effect)
+
+
+async def _confirm_deletion(call: Call, names: list[str]) -> Response | None:
+    """Return a confirmation page, unless the user has typed the names into one.
+
+    Raises Problem if a name now belongs to another instance than that page showed.
+    """
+    fields = await call.form()
+    listed = (await list_(call, InstanceQuery(limit=LIMIT_MAX))).items
+    created = {name: str(each.created_ms) for each in listed for name in (each.id, each.name)}
+    if replaced := outdated(fields, created):
+        message = tr(
+            "Instance %(name)s was created again after the page was loaded, so nothing was deleted",
+            name=replaced[0],
+        )
+        raise Problem(409, "STATE_NOT_ALLOWED", message)
+    shown = json.dumps({name: created.get(name, "") for name in names})
+    if fields["do"] == "delete":
+        return page(call, "instances_delete", names=names, shown=shown, error="")
+    typed = re.split(r"[\s,]+", fields.get("confirm", "").strip())
+    if sorted(typed) == sorted(names):
+        return None
+    error = tr("The names do not match. Nothing was deleted.")
+    return page(call, "instances_delete", status=400, names=names, shown=shown, error=error)
 
 
 async def _confirm_new_addresses(call: Call, name: str, request: ScalingRequest) -> Response | None:

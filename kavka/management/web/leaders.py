@@ -1,11 +1,13 @@
 """Pages for leader election and partition reassignment."""
 
+import json
 from collections.abc import Sequence
 
 import msgspec
 from starlette.responses import Response
 
 from kavka.client.admin.brokers import describe_with_topics
+from kavka.client.admin.reassignment import current_replicas
 from kavka.client.admin.topics import list_topics
 from kavka.client.connection import BrokerUnresponsive
 from kavka.management.api.leaders import (
@@ -26,8 +28,10 @@ from kavka.management.api.leaders import (
 from kavka.management.api.models import Result
 from kavka.management.http.routes import Call, get, post
 from kavka.management.problems import Problem
+from kavka.management.web.edits import outdated
 from kavka.management.web.forms import integer, ungrouped
 from kavka.management.web.page import confirmation_page, form_error, page, redirect
+from kavka.protocol.errors import ErrorCode
 from kavka.runtime.texts import tr
 
 _MIB = 1 << 20
@@ -109,6 +113,7 @@ async def _render(
         fields=fields,
         planned=planned,
         plan_text="" if planned is None else msgspec.json.encode(planned.partitions).decode(),
+        shown="" if planned is None else json.dumps(_replicas_before(planned)),
         started=started,
         error=error,
     )
@@ -136,12 +141,32 @@ async def submit(call: Call) -> Response:
                 raise Problem(400, "INVALID_REQUEST", tr("Enter a topic"), "topics")
             return await _render(call, planned=await plan(call, request))
         partitions = _parse_plan(fields.get("plan", [""])[0])
+        await _require_same_replicas(call, partitions)
         started = await begin(call, ReassignmentRequest(partitions, throttle, "force" in fields))
     except Exception as failure:
         return await _render(call, form_error(failure))
     if started.results is not None and all(each.done for each in started.results.results):
         return redirect("/reassignments", "moving")
     return await _render(call, started=started)
+
+
+def _replicas_before(planned: ReviewedPlan) -> dict[str, str]:
+    """Return the replicas that each partition had when the plan was made."""
+    staying = {f"{e.topic}-{e.partition}": str(e.replicas) for e in planned.partitions}
+    return staying | {f"{e.topic}-{e.partition}": str(e.before) for e in planned.review.moves}
+
+
+async def _require_same_replicas(call: Call, partitions: Assignment) -> None:
+    """Raise Problem if the plan would undo a reassignment that is newer than its page."""
+    replicas = await current_replicas(call.cluster, {each.topic for each in partitions})
+    current = {f"{tp.topic}-{tp.partition}": str(each) for tp, each in replicas.items()}
+    if changed := outdated(await call.form(), current):
+        message = tr(
+            "The replicas of %(partition)s changed after the plan was made, so nothing was moved. "
+            "Generate the plan again",
+            partition=changed[0],
+        )
+        raise Problem(409, ErrorCode.INVALID_UPDATE_VERSION.name, message)
 
 
 async def _cancel(call: Call, listed: str) -> None:

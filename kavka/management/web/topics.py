@@ -35,7 +35,7 @@ from kavka.management.http.visibility import visibility
 from kavka.management.metrics.health import damage_of
 from kavka.management.metrics.sampler import Sample
 from kavka.management.problems import Problem
-from kavka.management.web.edits import SHOWN, shown_values
+from kavka.management.web.edits import SHOWN, outdated
 from kavka.management.web.forms import INT64_MAX, integer
 from kavka.management.web.messages import parse_time
 from kavka.management.web.page import form_error, page, redirect
@@ -159,9 +159,9 @@ async def _topic_ids(call: Call, names: list[str]) -> dict[str, str]:
 
 async def _require_same_topics(call: Call, names: list[str]) -> None:
     """Raise Problem if a name now belongs to another topic than its confirmation page showed."""
-    shown = shown_values(await call.form())
-    for name, current in (await _topic_ids(call, names)).items():
-        if current and shown.get(name, current) != current:
+    ids = await _topic_ids(call, names)
+    for name in outdated(await call.form(), ids):
+        if ids[name]:
             message = tr(
                 "Topic %(name)s was created again after the page was loaded, so nothing was "
                 "deleted",
