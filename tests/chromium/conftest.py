@@ -1,6 +1,7 @@
 """Fixtures: Chromium, a three-broker instance with authentication, and browser sessions."""
 
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -35,16 +36,13 @@ def instance(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Folder]:
     folder = operations.create(home, wishes, "me", port=free_ports(8))
     finish(folder)
     yield folder
-    end_all(home)
+    with ThreadPoolExecutor() as pool:  # Playwright may still occupy this thread's event loop
+        pool.submit(end_all, home).result()
 
 
 @pytest.fixture(scope="module")
 def open_session(instance: Folder, browser: Browser) -> Iterator[Callable[..., UserSession]]:
-    """Factory that opens a browser session at a broker's console, by default without JavaScript.
-
-    The order of the parameters makes the browser stop first: deleting the instance needs the
-    thread's event loop.
-    """
+    """Factory that opens a browser session at a broker's console, by default without JavaScript."""
     users: list[UserSession] = []
 
     def new(name: str | None = "alice", broker: int = 1, script: bool = False) -> UserSession:
