@@ -29,8 +29,8 @@ class EvictionChecker:
             if path.startswith(f"{znodes.BROKER_IDS}/"):
                 self._check_eviction(writer, registration, deleted)
                 return
-        first = operations[0]
-        if isinstance(first, Check) and first.path == znodes.CONTROLLER_EPOCH:
+        checked = [each.path for each in operations if isinstance(each, Check)]
+        if znodes.CONTROLLER_EPOCH in checked:
             self._check_controller_write(writer)
 
     def _check_eviction(

@@ -56,7 +56,7 @@ def assert_no_lone_ack_after_a_lost_isr_response(monkeypatch):
     change made broker 2 the leader. Broker 1 is kept from resigning when it reads of its successor,
     because that would hide how it handles the rejection.
     """
-    cluster = Cluster(fast_failover_enable="false")
+    cluster = Cluster(fast_failover_enable="false", min_insync_replicas="1")
     monkeypatch.setattr(cluster.nodes[1].process.broker.metadata, "supersedes", lambda _: False)
     for number in (2, 3):
         cluster.nodes[number].kill(power=False)
