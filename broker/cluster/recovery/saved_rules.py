@@ -22,6 +22,7 @@ from kavka.runtime.json_input import decode_json
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.storage.directories.log_directories import LogDirectories
+from kavka.storage.directories.meta import write_even_if_full
 from kavka.storage.fs import FileSystem
 
 log = get_logger("kavka.configs")
@@ -40,7 +41,7 @@ class Rules(NamedTuple):
 
 
 class SavedRules(NamedTuple):
-    """The file's content. ``generation`` is that of the log directory."""
+    """The file's content. ``generation`` is that of the log directory when it was written."""
 
     generation: int
     saved_ms: int
@@ -48,16 +49,18 @@ class SavedRules(NamedTuple):
 
 
 def read_rules(directories: LogDirectories, fs: FileSystem) -> SavedRules | None:
-    """Return the rules of the broker's last run, if it has saved any. *Blocks*. Raises OSError."""
+    """Return the latest rules on the disks of the broker's last run. *Blocks*. Raises OSError.
+
+    They may be from an earlier run, if a start has ended early or could not write them.
+    """
     generation = max(each.generation for each in directories)
+    last_used = [each for each in directories if each.generation == generation]
     found = []
-    for each in directories:
+    for each in last_used:
         with suppress(FileNotFoundError, UnicodeDecodeError, msgspec.DecodeError):
             data = fs.read_bytes(os.path.join(each.path, FILE_NAME))
             found.append(decode_json(data, SavedRules))
-    # Releases before 0.8.0 begin new generations, and leave the file outdated.
-    current = [each for each in found if each.generation == generation]
-    return max(current, key=lambda each: each.saved_ms, default=None)
+    return max(found, key=lambda each: (each.generation, each.saved_ms), default=None)
 
 
 class RuleSaver:
@@ -115,7 +118,7 @@ class RuleSaver:
             data = msgspec.json.encode(SavedRules(each.generation, self._clock.wall_ms(), rules))
             path = os.path.join(each.path, FILE_NAME)
             try:
-                await asyncio.to_thread(self._fs.atomic_write, path, data)
+                await asyncio.to_thread(write_even_if_full, self._fs, path, data)
             except OSError as error:
                 failure = str(error)
         if failure and failure != self._failure:
