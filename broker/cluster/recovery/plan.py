@@ -179,12 +179,11 @@ def _brokers_of(topic: TopicNode) -> set[int]:
 def _current_id(copies: Sequence[Copy], old: StoredTopic | None, cluster: _Cluster) -> bytes | None:
     """Return the id of the latest topic with this name, or None if no log has an id."""
     named = [copy for copy in copies if copy.topic_id != _NO_ID]
-    confirmed_id = _confirmed_id(named, old) if old and cluster.counts_changes else None
-
-    def rank(copy: Copy) -> tuple[bool, bool, int]:
-        return copy.broker_id in cluster.ahead, copy.topic_id == confirmed_id, copy.created_ms
-
-    newest = max(named, key=rank, default=None)
+    usable = [each for each in named if each not in cluster.rejected] or named
+    confirmed_id = _confirmed_id(usable, old) if old and cluster.counts_changes else None
+    ahead = [each for each in usable if each.broker_id in cluster.ahead]
+    confirmed = [each for each in usable if each.topic_id == confirmed_id]
+    newest = max(ahead or confirmed or usable, key=lambda each: each.created_ms, default=None)
     return None if newest is None else znodes.decode_uuid(newest.topic_id)
 
 

@@ -17,7 +17,14 @@ def copy(broker_id: int, end: int, *epochs: tuple[int, ...], **fields) -> Copy:
 
 
 def plan(
-    *copies: Copy, stored=None, ahead=(1, 2, 3), brokers=(1, 2, 3), count=1, behind=(), **state
+    *copies: Copy,
+    stored=None,
+    ahead=(1, 2, 3),
+    brokers=(1, 2, 3),
+    count=1,
+    behind=(),
+    rejected=(),
+    **state,
 ):
     surveys = [
         Survey(id_, "cluster", count, -1, tuple(each for each in copies if each.broker_id == id_))
@@ -26,7 +33,7 @@ def plan(
     assert [Survey.decode(each.encode()) for each in surveys] == surveys
     states = {0: StateNode(-1, 2, (), 1)._replace(**state)}
     topics = {"t": StoredTopic(TopicNode(OLD, stored), states)} if stored else {}
-    return plan_recovery(surveys, topics, ahead, behind)
+    return plan_recovery(surveys, topics, ahead, behind, rejected)
 
 
 @pytest.mark.parametrize(
@@ -96,6 +103,20 @@ def test_a_newer_topic_replaces_the_stored_one_only_with_evidence(epoch, ahead, 
     older = copy(2, 9, (0, 0), created_ms=1)
     result = plan(newer, older, stored={0: [1, 2]}, ahead=ahead, count=count)
     assert result.topics["t"].topic_id == chosen
+
+
+def test_the_stored_topic_does_not_decide_between_brokers_that_are_ahead() -> None:
+    without_epochs = copy(1, 5, topic_id=encode_uuid(NEW), created_ms=2)  # an old message format
+    result = plan(without_epochs, copy(2, 9, (0, 0), created_ms=1), stored={0: [1, 2]})
+    assert result.topics["t"].topic_id == NEW
+
+
+@pytest.mark.parametrize("ahead", [(), (1,)], ids=["after a rejoin", "after an interrupted run"])
+def test_a_rejected_log_does_not_replace_the_topic(ahead) -> None:
+    rival = copy(1, 5, (3, 0), topic_id=encode_uuid(NEW), created_ms=2)
+    chosen = copy(2, 9, (0, 0), created_ms=1)
+    result = plan(rival, chosen, stored={0: [1, 2]}, ahead=ahead, rejected=[rival])
+    assert (result.topics["t"].topic_id, result.diverged) == (OLD, [rival])
 
 
 def test_the_logs_of_an_earlier_topic_add_no_replicas_or_partitions() -> None:
