@@ -7,6 +7,7 @@ from kavka.broker.cluster.recovery.survey import Copy, Survey
 from kavka.protocol.schema import ZERO_UUID
 from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
+from kavka.replication.stale_disks.conflicting_logs import Fingerprints
 from kavka.replication.znodes import StateNode, TopicNode
 
 EPOCH_GAP: Final = 1000
@@ -170,6 +171,10 @@ def _without_logs(replicas: tuple[int, ...], cluster: _Cluster) -> PartitionPlan
 
 def partition_of(copy: Copy) -> TopicPartition:
     return TopicPartition(copy.topic, copy.partition)
+
+
+def fingerprints_of(copies: Iterable[Copy]) -> Fingerprints:
+    return {partition_of(copy): copy.fingerprint for copy in copies}
 
 
 def _brokers_of(topic: TopicNode) -> set[int]:

@@ -22,6 +22,7 @@ from kavka.broker.cluster.recovery.plan import (
     Plan,
     StoredTopic,
     TopicPlan,
+    fingerprints_of,
     partition_of,
     plan_recovery,
 )
@@ -231,7 +232,7 @@ class Recovery:
         }
         plan = await self._rebuild(surveys, ahead, behind)
         await write_nodes(store, [(znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
-        await self._write_diverged(plan)  # afterwards, or a 1.0.0 broker would ignore it
+        await self._write_diverged(surveys, plan)  # afterwards, or a 1.0.0 broker would ignore it
         for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
             await self._delete_tree(znodes.log_dirs_path(broker_id))
         nodes = [
@@ -421,18 +422,19 @@ class Recovery:
                     f"created with {count}, its coordinators will not find their earlier state."
                 )
 
-    async def _write_diverged(self, plan: Plan) -> None:
-        for broker_id in sorted(self._brokers):
+    async def _write_diverged(self, surveys: Sequence[Survey], plan: Plan) -> None:
+        for survey in surveys:
+            broker_id = survey.broker_id
             copies = [copy for copy in plan.diverged if copy.broker_id == broker_id]
             for copy in copies:
                 self._say(
                     f"Broker {broker_id} has a conflicting log of {partition_of(copy)} that ends "
                     f"at offset {copy.end}. It will keep that log in a -stray directory."
                 )
-            await forget_conflicts(self._store, broker_id)
-            if copies:
-                conflicts = {partition_of(copy): copy.fingerprint for copy in copies}
-                await write_nodes(self._store, conflict_nodes(broker_id, conflicts))
+            kept = await forget_conflicts(self._store, broker_id, fingerprints_of(survey.copies))
+            if copies or kept:
+                nodes = conflict_nodes(broker_id, fingerprints_of(copies), kept)
+                await write_nodes(self._store, nodes)
 
     async def _skip_used_ids(self, surveys: Sequence[Survey]) -> None:
         """Move the counters of producer ids and broker ids past all ids that may be in use.

@@ -9,20 +9,16 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 
-from kavka.broker.cluster.recovery.plan import partition_of
+from kavka.broker.cluster.recovery.plan import fingerprints_of, partition_of
 from kavka.broker.cluster.recovery.rebuild import RecoveryError, surveyed
 from kavka.broker.cluster.recovery.survey import Copy, Machine, Survey
 from kavka.broker.cluster.standalone_migration import write_nodes
 from kavka.config.broker import BrokerConfig
-from kavka.protocol.topics import NO_LEADER, TopicPartition
+from kavka.protocol.topics import NO_LEADER
 from kavka.replication import znodes
 from kavka.replication.replicas.isr_writer import notify_controller
 from kavka.replication.stale_disks import rollback
-from kavka.replication.stale_disks.conflicting_logs import (
-    Fingerprint,
-    conflict_nodes,
-    forget_conflicts,
-)
+from kavka.replication.stale_disks.conflicting_logs import conflict_nodes, forget_conflicts
 from kavka.replication.stale_disks.unclean_start import state_after_loss, update_state
 from kavka.replication.store.base import MetadataStore, NoNode
 from kavka.replication.store.retrying import SessionRetryingStore
@@ -41,13 +37,10 @@ async def rejoin_broker(
     async with surveyed(config, world, open_store) as (survey, session):
         store, broker_id = SessionRetryingStore(session), survey.broker_id
         await _require_kept_out(store, survey)
-        replaced: dict[TopicPartition, Fingerprint] = {}
-        for copy in survey.copies:
-            if not await _keep_or_leave(store, copy):
-                replaced[partition_of(copy)] = copy.fingerprint
+        replaced = [copy for copy in survey.copies if not await _keep_or_leave(store, copy)]
         await notify_controller(store, [partition_of(copy) for copy in survey.copies])
-        await forget_conflicts(store, broker_id)
-        await write_nodes(store, conflict_nodes(broker_id, replaced))
+        kept = await forget_conflicts(store, broker_id, fingerprints_of(survey.copies))
+        await write_nodes(store, conflict_nodes(broker_id, fingerprints_of(replaced), kept))
         # After a recovery, a lower count would make an older snapshot pass for the latest disk.
         count = max(survey.change_count, await rollback.stored_count(store, broker_id))
         body = znodes.encode_change_count(survey.cluster_id, count)
