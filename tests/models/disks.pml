@@ -20,16 +20,16 @@
  * The operator follows the manual in these points, and in no others:
  *   3. A snapshot from the broker's latest run is restored without .kavka_boot (IS_REPORTED).
  *      After ZooKeeper's fault, a start that could write nothing begins no such run.
- *   4. A disk with records from an outdated ZooKeeper returns only if the broker's latest recover
- *      or rejoin has read that log, or while the disk is still ahead (MAY_RETURN). A disk that two
- *      recoveries have left out, between which its broker ran on another, does not return.
+ *   4. A disk with records from an outdated ZooKeeper returns only if a recover or rejoin has read
+ *      that log and has listed no other since, or while the disk is still ahead (MAY_RETURN). A
+ *      disk that two recoveries have left out, between which its broker ran on another, does not.
  *   5. No recovery reads a disk that is ahead because it ran against a copy of ZooKeeper, or one
  *      that an earlier recovery left out if the cluster has taken records since (MISLEADS).
  *   6. Only a disk with all writes of its broker runs against a copy of ZooKeeper (MAY_STRAY). The
  *      copy alone would learn of a loss, and a lower change count might not get ahead.
  *
  * Simplifications: writes are synced, high watermarks are checkpointed, a broker has one log
- * directory and one process, and ZooKeeper's clock does not go back.
+ * directory and one process, the topic is never recreated, and ZooKeeper's clock does not go back.
  *
  * Each of these switches selects a rule of 1.0.0:
  *   FORGETS_FINGERPRINT   A start forgets the conflicting log that it has found.
@@ -127,7 +127,8 @@ byte connected = LIVE;
 
 #define RANK(b) (disk[b].epoch * 4 + SIZE(disk[b].log))
 #define IS_AHEAD(b) (disk[b].count > zk.node[b].count)
-#define IS_BEHIND(b) (disk[b].count + 1 < zk.node[b].count) /* rollback.is_behind */
+/* stale_disks/rollback.py:is_behind */
+#define IS_BEHIND(b) (disk[b].count + 1 < zk.node[b].count)
 #define HAS_FINGERPRINT(b) (disk[b].created && disk[b].created == zk.node[b].listed_log)
 #define IS_RECOGNISED(b) (HAS_FINGERPRINT(b) && RANK(b) <= zk.node[b].listed_rank)
 #define CONFLICTS(b) (zk.node[b].is_listed || IS_RECOGNISED(b))
@@ -147,7 +148,7 @@ byte left_out;          /* the brokers whose disks a recovery has not read */
 byte unhandled;         /* the brokers that have not started since they lost a disk */
 byte saved_count[BROKERS]; /* in the backup */
 bool has_started_since_snapshot, has_written_since_snapshot;
-byte log_read;          /* OWNER's, by the latest command */
+byte log_read;          /* OWNER's, by the latest command that kept no earlier fingerprint */
 #define HAS_SNAPSHOT disk[SNAPSHOT].is_used
 #define IS_CURRENT (connected == LIVE && !is_outdated)
 
@@ -224,8 +225,9 @@ inline store_log(n, content) {
     WHEN(disk[n].log && !disk[n].created, logs++; disk[n].created = logs)
 }
 
-/* elections.elect_offline, or may_recover and rank_by_log. After a wiped disk, the operator's
- * unclean election chooses the same log. */
+/* controller/elections.py:elect_offline, or controller/elections.py:may_recover and
+ * controller/elections.py:rank_by_log. After a wiped disk, the operator's unclean election chooses
+ * the same log. */
 inline elect() {
     best = NOBODY;
     EACH(i) {
@@ -251,7 +253,7 @@ inline elect() {
     fi
 }
 
-/* The follower's truncation (fetching/), which sees only leader epochs and offsets. */
+/* fetching/reconciliation.py:truncation, which sees only leader epochs and offsets. */
 inline follow(n) {
     set = disk[zk.leader].log;
     disk[n].epoch = 0;
@@ -268,8 +270,9 @@ inline follow(n) {
     assert(replicas_agree)
 }
 
-/* RollbackGuard._increase and LogDirectory.store_change_count. To save states, a count stops two
- * above its saved copies, because no rule tells larger differences apart. */
+/* stale_disks/rollback.py:RollbackGuard._increase and
+ * storage/directories/log_directory.py:LogDirectory.store_change_count. To save states, a count
+ * stops two above its saved copies, because no rule tells larger differences apart. */
 inline count_change(n) {
     number = MAX(saved_count[n], (n == OWNER -> disk[SNAPSHOT].count : 0));
     if
@@ -315,16 +318,16 @@ inline stop(brokers) {
     WHEN(!HAS(zk.registered, zk.leader), zk.leader = NOBODY)
 }
 
-/* ---- A start (Startup.join_cluster) --------------------------------------------------------- */
+/* ---- A start (broker/startup.py:Startup.join_cluster) --------------------------------------- */
 
-/* unclean_start.state_after_loss */
+/* stale_disks/unclean_start.py:state_after_loss */
 inline leave_isr() {
     WHEN(zk.isr == ONLY(b), zk.last_known = ONLY(b));
     zk.isr = zk.isr & ~ONLY(b);
     WHEN(zk.last_known, zk.epoch++)
 }
 
-/* LogDirectory.mark_clean, when the logs close before the loss is handled */
+/* storage/directories/log_directory.py:LogDirectory.mark_clean, before the loss is handled */
 inline close_logs(n) {
 #ifdef FORGETS_SNAPSHOT
     disk[n].lacks_boot = false
@@ -333,7 +336,7 @@ inline close_logs(n) {
 #endif
 }
 
-/* DiskHistory.load */
+/* stale_disks/disk_history.py:DiskHistory.load */
 inline compare_with_history() {
     is_suspect = !disk[b].generation || disk[b].lacks_boot;
     if
@@ -342,7 +345,7 @@ inline compare_with_history() {
     fi
 }
 
-/* conflicting_logs.set_aside_conflicting */
+/* stale_disks/conflicting_logs.py:set_aside_conflicting */
 inline set_aside_conflicting() {
     if
     :: CONFLICTS(b) ->
@@ -359,7 +362,8 @@ inline set_aside_conflicting() {
     zk.node[b].is_listed = false
 }
 
-/* DiskHistory.begin_generation and LogDirectory.store_generation */
+/* stale_disks/disk_history.py:DiskHistory.begin_generation and
+ * storage/directories/log_directory.py:LogDirectory.store_generation */
 inline begin_generation() {
     number = MAX(zk.recovered_at, zk.node[b].listed_at) * GENERATIONS_PER_TICK;
     number = MAX(number, zk.node[b].generation) + zk.node[b].start_number;
@@ -377,22 +381,23 @@ inline start() {
     WHEN(is_full, printf("  it cannot write\n"));
     WHEN(reaches < REGISTERED, printf("  it ends early, after step %d\n", reaches));
     if
-    :: !zk.has_cluster /* rollback.require_current */
-    :: zk.has_cluster && IS_AHEAD(b) -> /* _report_rollback and _overrule_witnesses */
+    :: !zk.has_cluster /* stale_disks/rollback.py:require_current */
+    :: zk.has_cluster && IS_AHEAD(b) -> /* stale_disks/rollback.py:_report_rollback */
         printf("  it is ahead of ZooKeeper\n");
         no_healthy_disk_is_refused = !IS_CURRENT || HAS(strayed | left_out, b);
         assert(no_healthy_disk_is_refused);
         WHEN(!zk.registered, zk.witnesses = zk.witnesses | ONLY(b))
-    :: zk.has_cluster && !IS_AHEAD(b) && zk.witnesses /* _open_evidence */
+    :: zk.has_cluster && !IS_AHEAD(b) && zk.witnesses /* stale_disks/rollback.py:_open_evidence */
     :: else ->
         disk[b].is_used = true;
         if
         :: reaches == LOADED -> close_logs(b)
         :: else ->
             compare_with_history();
-            zk.node[b].start_number++; /* starts.next_start */
+            zk.node[b].start_number++; /* starts.py:next_start */
             set_aside_conflicting();
-            zk.epoch = MAX(zk.epoch, disk[b].epoch); /* copied_logs.adopt_at_startup */
+            /* stale_disks/copied_logs.py:adopt_at_startup */
+            zk.epoch = MAX(zk.epoch, disk[b].epoch);
             WHEN(is_suspect, printf("  it leaves the ISR\n"); leave_isr());
             unhandled = unhandled & ~ONLY(b);
             begin_generation()
@@ -400,7 +405,7 @@ inline start() {
         WHEN(reaches == COUNT_STORED, zk.node[b].count++);
         if
         :: reaches == REGISTERED ->
-            count_change(b); /* RollbackGuard.start */
+            count_change(b); /* stale_disks/rollback.py:RollbackGuard.start */
             WHEN(b == OWNER && HAS_SNAPSHOT && connected == LIVE,
                  has_started_since_snapshot = true;
                  WHEN(!is_full, has_written_since_snapshot = true));
@@ -413,22 +418,28 @@ inline start() {
 
 /* ---- The commands (broker/cluster/recovery/) ------------------------------------------------ */
 
-/* forget_conflicts and conflict_nodes */
+/* stale_disks/conflicting_logs.py:forget_conflicts and
+ * stale_disks/conflicting_logs.py:conflict_nodes */
 inline list_conflict(n, conflicts) {
-    WHEN(n == OWNER, log_read = disk[n].created);
     zk.node[n].is_listed = conflicts;
-    zk.node[n].listed_at = (zk.node[n].is_listed -> commands : 0);
-    zk.node[n].listed_log = (zk.node[n].is_listed -> disk[n].created : 0);
-    zk.node[n].listed_rank = (zk.node[n].is_listed -> RANK(n) : 0)
+    if
+    :: zk.node[n].listed_log && !HAS_FINGERPRINT(n) && !(zk.node[n].is_listed && disk[n].created)
+    :: else ->
+        WHEN(n == OWNER, log_read = disk[n].created);
+        zk.node[n].listed_log = (zk.node[n].is_listed -> disk[n].created : 0);
+        zk.node[n].listed_rank = (zk.node[n].is_listed -> RANK(n) : 0)
+    fi;
+    zk.node[n].listed_at = (zk.node[n].is_listed || zk.node[n].listed_log -> commands : 0)
 }
 
 #ifdef FORGETS_CHOICE
 #define IS_REJECTED(n) false
 #else
-#define IS_REJECTED(n) IS_RECOGNISED(n) /* Recovery._rejected_copies */
+/* broker/cluster/recovery/rebuild.py:Recovery._rejected_copies */
+#define IS_REJECTED(n) IS_RECOGNISED(n)
 #endif
 
-/* One round of plan._best: a trusted broker's records overrule the best log. */
+/* One round of broker/cluster/recovery/plan.py:_best: a trusted broker overrules the best log. */
 inline prefer(trusted) {
     j = best;
     EACH(i) {
@@ -439,8 +450,9 @@ inline prefer(trusted) {
     skip
 }
 
-/* Recovery._rebuild_cluster, for all brokers that have their disks. An interrupted run admits no
- * broker, so it only matters to the next run, like a finished one. */
+/* broker/cluster/recovery/rebuild.py:Recovery._rebuild_cluster, for all brokers that have their
+ * disks. An interrupted run admits no broker, so it only matters to the next run, like a finished
+ * one. */
 inline recover() {
     commands++;
     best = 0;
@@ -484,7 +496,7 @@ inline recover() {
 
 #define MAY_REJOIN(n) (disk[n].is_used && (IS_AHEAD(n) || HAS(zk.witnesses, n)))
 
-/* rejoin.rejoin_broker */
+/* broker/cluster/recovery/rejoin.py:rejoin_broker */
 inline rejoin() {
     printf("rejoin of broker %d\n", b);
     commands++;
