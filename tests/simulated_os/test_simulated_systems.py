@@ -28,7 +28,8 @@ def python(system, *arguments):
 
 
 def run_tests(system, directory, *arguments):
-    result = python(system, "-m", "pytest", "--tb=short", f"--basetemp={directory}", *arguments)
+    options = "--tb=short", f"--basetemp={directory}", "-pno:anyio"  # Trio needs sendmsg on Linux
+    result = python(system, "-m", "pytest", *options, *arguments)
     print(result.stdout, result.stderr)
     assert result.returncode == 0
 

@@ -76,3 +76,14 @@ class LaggingStore(SimStore):
             super()._check_connection()
         else:
             self.loop.call_later(0.1, self._check_connection)
+
+
+def before_write(store, path, action):
+    """Call ``action`` before a store's next write of a znode."""
+
+    def on_write(paths):
+        if path in paths:
+            store.on_write = lambda paths: None
+            action()
+
+    store.on_write = on_write

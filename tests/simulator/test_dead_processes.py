@@ -8,8 +8,9 @@ from kavka.protocol.messages import k84_read_share_group_state as k84
 from kavka.replication import znodes
 from kavka.replication.store.base import Delete
 from tests.simulator import node, store
-from tests.simulator.cluster import Cluster
-from tests.simulator.lagging_store import LaggingStore
+from tests.simulator.cluster import TP, Cluster
+from tests.simulator.lagging_store import LaggingStore, before_write
+from tests.simulator.share_state_caller import KEYS, Caller
 from tests.simulator.steps import (
     OLD_PROTOCOL,
     SESSION_TIMEOUT,
@@ -21,11 +22,11 @@ from tests.simulator.steps import (
     state,
     take_down,
 )
-from tests.simulator.test_late_isr_writes import STATE, before_write
-from tests.simulator.test_share_state import KEYS, Caller
-from tests.simulator.test_transaction_requests import COORDINATOR, LEADER, Client
+from tests.simulator.transaction_client import COORDINATOR, LEADER, Client
 
 pytestmark = pytest.mark.simulator
+
+STATE = znodes.state_path(*TP)
 
 
 @pytest.fixture(autouse=True)

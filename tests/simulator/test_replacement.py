@@ -259,7 +259,7 @@ def test_a_follower_without_room_does_not_keep_reading_a_log_that_fails_late(mon
 @pytest.mark.parametrize("event", ["kill", "power loss", "leader dies", "elected"])
 def test_an_interrupted_replacement_loses_nothing(event, monkeypatch):
     monkeypatch.setattr("kavka.replication.repair.peer_reader.CHUNK", 1500)
-    cluster = compacted(replica_repair_bytes_per_second="65536")
+    cluster = compacted(replica_repair_bytes_per_second="65536", min_insync_replicas="1")
     node = cluster.nodes[3]
     node.process.loop.call_soon(cluster.log(3).flush)
     pass_time(cluster, 0.1)
@@ -388,6 +388,7 @@ def test_an_upgraded_leader_with_gaps_that_it_never_cleaned_is_copied_once():
     upgrade(cluster, 1)
     cluster.nodes[3].settings["log.cleaner.enable"] = "false"  # or its bounds may change first
     copy_slowly(cluster)
+    move_controller(cluster, 2)  # broker 3 restarts while it is cut off from broker 1
     restart(cluster, 3)
     cluster.network.heal_all()
     assert_converges(cluster, 1, 2, 3)

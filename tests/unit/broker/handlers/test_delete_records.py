@@ -20,8 +20,8 @@ from tests.support.partitions import Case
 class DeleteRequest:
     """A DeleteRecords up to offset 3 of a five-record partition on brokers 1, 2 and 3."""
 
-    def __init__(self) -> None:
-        self.case = Case(end=5, high=5)
+    def __init__(self, isr=(1, 2, 3)) -> None:
+        self.case = Case(isr, end=5, high=5)
         self.alive = {1, 2, 3}
         for follower in (2, 3):
             self.fetch(follower, 0)
@@ -59,11 +59,12 @@ def test_every_follower_must_report_the_new_log_start_offset() -> None:
     assert request.try_complete() == (ErrorCode.NONE, 3)
 
 
-def test_dead_followers_are_not_waited_for() -> None:
-    request = DeleteRequest()
+@pytest.mark.parametrize(("isr", "result"), [((1, 2), (ErrorCode.NONE, 3)), ((1, 2, 3), None)])
+def test_a_dead_follower_is_waited_for_only_if_it_may_be_elected(isr, result) -> None:
+    request = DeleteRequest(isr)
     request.fetch(2, 3)
     request.alive.discard(3)
-    assert request.try_complete() == (ErrorCode.NONE, 3)
+    assert request.try_complete() == result
 
 
 def test_a_timeout_reports_the_current_low_watermark() -> None:

@@ -19,6 +19,7 @@ NOT_EDITS = {
     "acl_parts": {"producer", "consumer", "create"},
     "certificates": {"replace"},
     "channels": {1, "heartbeat"},
+    "confirm": {0},
     "consumer": {"reset"},
     "consumers": {"copy"},
     "instance_create": {"create"},
