@@ -9,8 +9,7 @@ busy. This takes eleven minutes, or one with ``--scale 0.1``.
 A pause consists of the loop's own CPU time and of waiting for the disk or for a core. On a busy
 machine, waiting for a core dominates. The code locations of the longest pauses are printed.
 
-The ``--before`` version runs without the monitor and the console, which it may lack, so it is
-compared by produce latency only. ``state-growth`` measures the pauses of accumulated state.
+``state-growth`` measures the pauses of accumulated state.
 """
 
 import contextlib
@@ -50,7 +49,7 @@ _PAUSE: Final = re.compile(r"Event loop was blocked.* ms=(\d+) cpu_ms=(\d+) at=(
 class _ExtraLoads:
     """Additional loads on the broker."""
 
-    def __init__(self, broker: Kavka, url: str | None) -> None:
+    def __init__(self, broker: Kavka, url: str) -> None:
         self._broker = broker
         self._url = url
 
@@ -76,9 +75,7 @@ class _ExtraLoads:
     @contextlib.contextmanager
     def queries(self) -> Iterator[None]:
         """Scrape the metrics every 5 seconds, and query metadata and offsets of all partitions."""
-        url = self._url
-        scraping = _working(lambda: console.scrape(url)) if url else contextlib.nullcontext()
-        with scraping, _working(self._query):
+        with _working(lambda: console.scrape(self._url)), _working(self._query):
             yield
 
     def _query(self) -> NoReturn:
@@ -119,18 +116,18 @@ def _working(work: Callable[[], object]) -> Iterator[None]:
 
 
 def run(run: Run) -> None:
-    port = free_port()
+    for make in run.versions:
+        _measure(run, make)
+
+
+def _measure(run: Run, make: BrokerFactory) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    url = f"http://{address}"
     settings = {
         **SETTINGS,
-        "management.listener": f"127.0.0.1:{port}",
+        "management.listener": address,
         "event.loop.pause.log.ms": str(BOUND_MS),
     }
-    _measure(run, Kavka, settings, f"http://127.0.0.1:{port}")
-    if run.options.before is not None:
-        _measure(run, run.contenders[1], SETTINGS, None)
-
-
-def _measure(run: Run, make: BrokerFactory, settings: dict[str, str], url: str | None) -> None:
     with running(make, settings) as broker:
         assert isinstance(broker, Kavka)
         console.fill(broker.bootstrap, 1)
@@ -160,8 +157,7 @@ def _measure(run: Run, make: BrokerFactory, settings: dict[str, str], url: str |
                 waits = sorted(_produce(broker.bootstrap, SECONDS * run.options.scale))
             for what, wait in (("p99", waits[len(waits) * 99 // 100]), ("longest", waits[-1])):
                 run.results.add(f"{label}: produce latency, {what}, ms", make.name, wait * 1000)
-            if make is Kavka:
-                _note(run, label, _log(broker)[mark:])
+            _note(run, label, make.name, _log(broker)[mark:])
 
 
 def _produce(bootstrap: str, seconds: float) -> list[float]:
@@ -175,7 +171,7 @@ def _log(broker: Kavka) -> str:
     return (broker.directory / "log").read_text()
 
 
-def _note(run: Run, label: str, log: str) -> None:
+def _note(run: Run, label: str, name: str, log: str) -> None:
     pauses = [(int(each[2]), int(each[1]), each[3]) for each in _PAUSE.finditer(log)]
     for cpu, whole, location in sorted(pauses, reverse=True)[:LOCATIONS]:
         print(f"    {cpu} ms of work in {whole} ms: {location}", flush=True)
@@ -184,4 +180,4 @@ def _note(run: Run, label: str, log: str) -> None:
         ("longest pause, ms", max((whole for _, whole, _ in pauses), default=0)),
         (f"CPU pauses of {LONG_MS} ms or more", sum(cpu >= LONG_MS for cpu, _, _ in pauses)),
     ):
-        run.results.add(f"{label}: {what}", "kavka", value)
+        run.results.add(f"{label}: {what}", name, value)
