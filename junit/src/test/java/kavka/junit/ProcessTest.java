@@ -65,7 +65,7 @@ class ProcessTest {
                         "-D" + COMMAND_PROPERTY + "=" + System.getProperty(COMMAND_PROPERTY, "kavka"),
                         "--class-path=target/classes" + File.pathSeparator + "target/test-classes",
                         Parent.class.getName())
-                .redirectErrorStream(true)
+                .redirectError(ProcessBuilder.Redirect.DISCARD)
                 .start();
         ProcessHandle broker;
         try {
