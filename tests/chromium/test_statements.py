@@ -1,4 +1,4 @@
-"""What pages say about figures, changes and states, as a user reads it."""
+"""The statements of pages about figures, changes and states, as a user reads them."""
 
 import signal
 import time

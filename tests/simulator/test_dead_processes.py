@@ -1,4 +1,4 @@
-"""What a process has sent before its death does no harm when it arrives after the next start."""
+"""The requests of a dead process do no harm when they arrive after the next start."""
 
 import pytest
 
