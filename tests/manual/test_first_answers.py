@@ -1,4 +1,4 @@
-"""The defaults in the README's first table and the tested clients' versions are the real ones."""
+"""The defaults in the README's table of features and the tested clients' versions are the real ones."""
 
 import re
 
@@ -43,9 +43,9 @@ def claims():
 
 
 @pytest.mark.parametrize("claim", claims())
-def test_the_readme_opens_with_the_defaults(claim):
-    opening = (ROOT / "README.md").read_text().partition("## Quick start")[0]
-    assert claim in opening
+def test_the_readmes_features_have_the_defaults(claim):
+    features = (ROOT / "README.md").read_text().partition("## Features")[2].partition("\n## ")[0]
+    assert claim in features
 
 
 def test_each_tested_version_is_pinned():

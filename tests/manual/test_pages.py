@@ -112,9 +112,9 @@ def test_expectations_refer_to_existing_blocks() -> None:
 
 
 def test_the_index_lists_every_page() -> None:
-    index = (ROOT / "README.md").read_text().partition("## Documentation")[2]
-    listed = {ROOT / path for path in re.findall(r"\]\((.+?)\)", index)}
-    assert set((ROOT / "docs").rglob("*.md")) - listed == set()
+    index = ROOT / "docs/README.md"
+    listed = {index.parent / path for path in re.findall(r"\]\((.+?)\)", index.read_text())}
+    assert set(index.parent.rglob("*.md")) - listed == {index}
 
 
 def test_reference_is_current() -> None:
