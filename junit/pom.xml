@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>kavka</groupId>
   <artifactId>kavka-junit</artifactId>
-  <version>1.0.0</version>
+  <version>2.0.0</version>
   <name>Kavka for JUnit</name>
   <description>A Kafka-compatible broker for JUnit and Spring Boot tests</description>
   <properties>

@@ -2,7 +2,7 @@
 
 import os
 
-__version__ = "1.0.0"
+__version__ = "2.0.0"
 
 # When Python starts in a checkout, this directory shadows the installed package. The subpackages
 # are its siblings there, so the checkout's root has to be searched too.

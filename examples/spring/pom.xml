@@ -29,7 +29,7 @@
     <dependency>
       <groupId>kavka</groupId>
       <artifactId>kavka-junit</artifactId>
-      <version>1.0.0</version>
+      <version>2.0.0</version>
       <scope>test</scope>
     </dependency>
   </dependencies>
