@@ -10,14 +10,18 @@ import contextlib
 import gc
 import os
 import subprocess
+import sys
 import tempfile
+from collections.abc import Iterator
 from importlib.util import find_spec
+from pathlib import Path
 from typing import Final
 
 from kavka.protocol.records.compiled_walk import compile_walk
 from kavka.protocol.records.walker import Form, WalkState, walker
 from kavka.runtime import cgroups, children
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.platform.system import libc_function
 
 log = get_logger("kavka.produce")
 
@@ -25,8 +29,10 @@ RECORDS_BEFORE_COMPILING: Final = 5_000_000  # a broker with fewer has saved les
 
 _CHECK_SECONDS: Final = 1.0
 _COMPILE_SECONDS_MAX: Final = 900.0  # it takes five, but has a low priority
+_SWITCH_SECONDS: Final = 0.00005
 _MEMORY_NEEDED: Final = 256 << 20
 _SHARED_MEMORY: Final = "/dev/shm"
+_LARGE_LIBRARIES: Final = {"llvmlite": "binding/*.so", "numpy": "_core/_multiarray_umath*.so"}
 
 
 class CompilationFailed(Exception):
@@ -47,7 +53,6 @@ async def compile_when_busy() -> None:
         walker.state = WalkState.FAILED
         log.warning("Record checks stay interpreted, because they cannot be compiled: %s", error)
         return
-    gc.freeze()  # numba's objects would add tens of milliseconds to each full collection
     walker.state = WalkState.COMPILED
     log.info("Record checks are compiled")
 
@@ -73,11 +78,51 @@ async def _load(cache: str) -> Form:
 
     Without its directory, numba would compile again, and leave a new one that is not private.
     """
+    await asyncio.to_thread(_open_large_libraries)
     loading = asyncio.create_task(asyncio.to_thread(compile_walk, cache))
+    with _exempt_from_collection(), _quick_switches():
+        try:
+            return await asyncio.shield(loading)
+        finally:
+            await asyncio.wait([loading])
+
+
+def _open_large_libraries() -> None:
+    """Map numba's shared libraries without the GIL, which an import would hold for 10 to 20 ms.
+
+    A failure is left to the import, which explains it.
+    """
+    dlopen = libc_function("dlopen")
+    if dlopen is None:
+        return
+    for package, pattern in _LARGE_LIBRARIES.items():
+        spec = find_spec(package)
+        if spec is None or spec.origin is None:
+            continue
+        for library in Path(spec.origin).parent.glob(pattern):
+            dlopen(bytes(library), os.RTLD_NOW)
+
+
+@contextlib.contextmanager
+def _exempt_from_collection() -> Iterator[None]:
+    """Hide new objects from the garbage collector. A pass over numba's takes 20 ms or more."""
+    gc.disable()
     try:
-        return await asyncio.shield(loading)
+        yield
     finally:
-        await asyncio.wait([loading])
+        gc.freeze()
+        gc.enable()
+
+
+@contextlib.contextmanager
+def _quick_switches() -> Iterator[None]:
+    """Shorten the event loop's wait for the GIL, which follows each of its system calls."""
+    usual = sys.getswitchinterval()
+    sys.setswitchinterval(_SWITCH_SECONDS)
+    try:
+        yield
+    finally:
+        sys.setswitchinterval(usual)
 
 
 def _require_memory() -> None:

@@ -1,8 +1,10 @@
 """A busy broker switches to the compiled walk, and stays interpreted if that fails."""
 
 import asyncio
+import gc
 import logging
 import os
+import subprocess
 import sys
 import threading
 from contextlib import suppress
@@ -96,6 +98,7 @@ def caches(monkeypatch):
     monkeypatch.setattr(walk_compiler, "_CHECK_SECONDS", 0)
     monkeypatch.setattr(walker, "form", INTERPRETED)
     monkeypatch.setattr(walker, "state", WalkState.INTERPRETED)
+    monkeypatch.setattr(gc, "freeze", lambda: None)
     monkeypatch.setenv("OPENBLAS_NUM_THREADS", "1")
     return seen
 
@@ -111,10 +114,38 @@ def test_the_broker_loads_what_its_child_has_written(monkeypatch, caches):
 
     with_compiler(monkeypatch, "import sys; open(sys.argv[1] + '/cost', 'w').write('7')")
     monkeypatch.setattr(walk_compiler, "compile_walk", load)
-    monkeypatch.setattr(walk_compiler.gc, "freeze", lambda: None)
     asyncio.run(walk_compiler.compile_when_busy())
     assert (walker.state, walker.form.record_cost) == (WalkState.COMPILED, 7)
     assert not caches[0].exists()
+
+
+def test_a_failed_load_restores_the_collector_and_the_switch_interval(monkeypatch, caches):
+    def interpreter():
+        return gc.isenabled(), sys.getswitchinterval()
+
+    def load(_):
+        while_loading.extend(interpreter())
+        raise ImportError
+
+    usual, while_loading = interpreter(), []
+    with_compiler(monkeypatch, "")
+    monkeypatch.setattr(walk_compiler, "compile_walk", load)
+    asyncio.run(walk_compiler.compile_when_busy())
+    collects, interval = while_loading
+    assert not collects
+    assert interval < usual[1]
+    assert walker.state == WalkState.FAILED
+    assert interpreter() == pytest.approx(usual, abs=1e-5)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux opens them ahead")
+def test_the_large_libraries_are_open_before_their_import():
+    code = f"""import {walk_compiler.__name__} as compiler
+compiler._open_large_libraries()
+print(open("/proc/self/maps").read())"""
+    mapped = subprocess.check_output([sys.executable, "-c", code], text=True)
+    assert "libllvmlite" in mapped
+    assert "_multiarray_umath" in mapped
 
 
 @pytest.mark.parametrize(
