@@ -23,6 +23,7 @@ from bench.scenarios import (
     aged,
     change,
     overload,
+    pauses,
     record_commands,
     slow_disk,
     small_brokers,
@@ -44,6 +45,7 @@ _WITH_ROWS = (
     slow_disk,
     state_growth,
     small_brokers,
+    pauses,
     change,
 )
 _OTHER_ROWS = overload.ENDURANCE, change.AFTER_REFUSAL

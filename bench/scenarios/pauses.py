@@ -4,7 +4,7 @@ The broker monitors its own loop (``event.loop.pause.log.ms``) while a producer 
 segments. First, the broker compiles its record checks. Further loads then run one at a time and
 together: a consumer of old records, compaction, retention, creating and deleting topics of 1,000
 partitions, queries about 3,000 partitions and 200 groups, and another process that keeps the disk
-busy. This takes eleven minutes, or one with ``--scale 0.1``.
+busy. Each round starts a new broker, and takes four minutes.
 
 A pause consists of the loop's own CPU time and of waiting for the disk or for a core. On a busy
 machine, waiting for a core dominates. The code locations of the longest pauses are printed.
@@ -13,11 +13,13 @@ machine, waiting for a core dominates. The code locations of the longest pauses 
 """
 
 import contextlib
+import heapq
 import os
 import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
+from operator import itemgetter
 from typing import Final, NoReturn
 
 from bench.background import Background
@@ -36,7 +38,18 @@ from kavka.protocol.messages.k02_list_offsets import (
 from kavka.protocol.messages.k03_metadata import MetadataRequest, MetadataResponse
 from tests.support.broker_process import free_port
 
-SECONDS: Final = 75.0  # for each of the nine loads
+ROWS: Final = (
+    "compiler",
+    "producers",
+    "old-records",
+    "compaction",
+    "retention",
+    "topics",
+    "queries",
+    "busy-disk",
+    "all-together",
+)
+SECONDS: Final = 25.0  # for each of the nine loads, in each round
 BOUND_MS: Final = 1  # shorter pauses are not logged
 LONG_MS: Final = 10
 PARTITIONS: Final = 1_000
@@ -116,8 +129,10 @@ def _working(work: Callable[[], object]) -> Iterator[None]:
 
 
 def run(run: Run) -> None:
-    for make in run.versions:
-        _measure(run, make)
+    versions = {make.name: make for make in run.versions}
+    for name in run.turns(list(versions)):
+        print(f"  {name}", flush=True)
+        _measure(run, versions[name])
 
 
 def _measure(run: Run, make: BrokerFactory) -> None:
@@ -139,20 +154,20 @@ def _measure(run: Run, make: BrokerFactory) -> None:
             )
         single: dict[str, list[Callable[[], AbstractContextManager[None]]]] = {
             "producers": [],
-            "old records": [loads.cold_read],
+            "old-records": [loads.cold_read],
             "compaction": [loads.cleaner],
             "retention": [loads.retention],
             "topics": [background.topics],
             "queries": [background.queries],
-            "busy disk": [background.busy_disk],
+            "busy-disk": [background.busy_disk],
         }
         together = [load for each in single.values() for load in each]
-        every = {"compiler": [background.compiler], **single, "all together": together}
-        for label, what in every.items():
+        every = {"compiler": [background.compiler], **single, "all-together": together}
+        for label in (row for row in ROWS if row in (run.options.rows or ROWS)):
             print(f"  {label}", flush=True)
             mark = len(_log(broker))
             with contextlib.ExitStack() as stack:
-                for load in what:
+                for load in every[label]:
                     stack.enter_context(load())
                 waits = sorted(_produce(broker.bootstrap, SECONDS * run.options.scale))
             for what, wait in (("p99", waits[len(waits) * 99 // 100]), ("longest", waits[-1])):
@@ -173,7 +188,7 @@ def _log(broker: Kavka) -> str:
 
 def _note(run: Run, label: str, name: str, log: str) -> None:
     pauses = [(int(each[2]), int(each[1]), each[3]) for each in _PAUSE.finditer(log)]
-    for cpu, whole, location in sorted(pauses, reverse=True)[:LOCATIONS]:
+    for cpu, whole, location in heapq.nlargest(LOCATIONS, pauses, key=itemgetter(1)):
         print(f"    {cpu} ms of work in {whole} ms: {location}", flush=True)
     for what, value in (
         ("longest CPU pause, ms", max((cpu for cpu, _, _ in pauses), default=0)),
