@@ -1,4 +1,4 @@
-"""The defaults in the README's table of features and the tested clients' versions are the real ones."""
+"""The defaults in the README's features and the tested clients' versions are the real ones."""
 
 import re
 
