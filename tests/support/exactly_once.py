@@ -19,7 +19,7 @@ from tests.support.broker_process import BrokerProcess, wait_for
 TIMEOUT = 30.0
 LASTING = {
     "reconnect.backoff.max.ms": 200,
-    # Otherwise librdkafka 2.16 discards its handle for a standalone broker that is briefly down,
+    # Otherwise librdkafka 2.17 discards its handle for a standalone broker that is briefly down,
     # but keeps sending transactional offsets to that handle.
     "metadata.recovery.strategy": "none",
 }

@@ -36,7 +36,7 @@ _LIBRDKAFKA_4953: Final = (
 )
 _HANG: Final = (
     "Producer {!r} has not completed send_offsets_to_transaction since a connection closed or a "
-    "coordinator moved. These are client bugs of librdkafka 2.16, on Kafka too: set "
+    "coordinator moved. These are client bugs of librdkafka 2.16 and 2.17, on Kafka too: set "
     "metadata.recovery.strategy=none and connections.max.idle.ms=10000"
 )
 _NO_REJOIN: Final = (
