@@ -1,6 +1,7 @@
 """The buffers of large Produce requests are reused, but never while their records are needed."""
 
 import random
+import weakref
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing
 
@@ -168,6 +169,28 @@ def test_a_request_that_awaits_its_acknowledgement_holds_up_nothing(buffers, bro
             client.send(large_request("synced", seed), 7)
             wait_for("the append", lambda count=seed + 1: log.log_end_offset == count * RECORDS)
         wait_for("the buffers", lambda: len(buffers.reusable) == 3)
+
+
+@pytest.mark.parametrize("record_cost", [1, 1000], ids=["appended at once", "kept"])
+def test_a_request_that_awaits_its_acknowledgement_pins_no_buffer(broker, monkeypatch, record_cost):
+    alive, released = weakref.WeakSet(), []
+
+    def without_caching(pool, allocation):
+        alive.add(allocation.buffer)
+        pool.discard(allocation)
+        released.append(allocation.size)
+
+    monkeypatch.setattr(BufferPool, "release", without_caching)  # as if the cache were full
+    monkeypatch.setattr(ReplicaManager, "_request_flush", lambda *_: None)
+    monkeypatch.setattr(walker.form, "record_cost", record_cost)
+    with connect(broker) as client:
+        client.create_topics("synced", **{"flush.messages": "1"})
+        for seed in range(3):
+            request = large_request("synced", seed)
+            request.timeout_ms = 600_000
+            client.send(request, 7)
+        wait_for("the appends", lambda: len(released) == 3)
+        wait_for("the end of the buffers", lambda: not alive)
 
 
 @pytest.mark.parametrize("acks", [0, -1])
