@@ -435,6 +435,12 @@ def test_every_timestamp_is_accepted_without_bounds(timestamp: int) -> None:
     assert check_records(data[61:], read_header(data), rules(), NOW).sequential
 
 
+def test_a_timestamp_wraps_around_also_under_a_bound_beyond_int64() -> None:
+    data = patched(27, (2**63 - 2).to_bytes(8))  # the first timestamp
+    ((header, _),) = check(data, rules(after_max_ms=2**63 - 2)).batches
+    assert header.max_timestamp == 2**63 - 1
+
+
 @settings(max_examples=scaled(200), deadline=None)
 @given(record_lists, st.data())
 def test_check_records_rejects_what_iter_records_rejects(
