@@ -79,8 +79,8 @@ def as_java(values: Mapping[str, str], warn: _Warn) -> dict[str, str]:
     """Return client properties with Java's equivalent of each of librdkafka's. *Blocks*."""
     added = _login(values)
     is_only_librdkafkas = bool(added) or _skips_name_check_with_own_ca(values)
-    if added and values.get(BROKER_LIST) and not values.get("bootstrap.servers"):
-        added["bootstrap.servers"] = values[BROKER_LIST]  # the login is for these brokers alone
+    if values.get(BROKER_LIST) and not values.get("bootstrap.servers"):
+        added["bootstrap.servers"] = values[BROKER_LIST]
     for prefix in ("", _REGISTRY):
         added |= _tls(values, prefix, is_only_librdkafkas, warn)
     return {**values, **added}

@@ -319,11 +319,9 @@ def test_the_images_login_does_not_replace_librdkafkas(write, monkeypatch):
     assert_works(consume(write("confluent"), option="--command-config"))
 
 
-def test_the_variable_wins_over_a_broker_list(broker, write, monkeypatch):
+def test_a_files_login_does_not_go_to_the_variables_broker(broker, write, monkeypatch):
     monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", broker.bootstrap)
-    file = write("metadata.broker.list=127.0.0.1:1")
-    assert_works(consume(file, option="--command-config"), "ignores metadata.broker.list")
-    file = write("aiven-scram")  # its login must not go to the variable's broker
+    file = write("aiven-scram")
     assert_works(consume(file, option="--command-config"), "ignores KAVKA_BOOTSTRAP_SERVER")
 
 

@@ -260,6 +260,31 @@ def test_variables_must_name_one_cluster(dev, prod, monkeypatch, variable):
     assert "in-prod" in done.stdout and done.stderr == ""
 
 
+@pytest.mark.parametrize("variable", ["KAVKA_CONTEXT", "KAVKA_COMMAND_CONFIG"])
+def test_a_files_console_must_belong_to_its_brokers(dev, closed_address, monkeypatch, variable):
+    monkeypatch.setenv(variable, "prod/client")
+    output("tasks list")
+    configure(f"console.url={url(dev, CONSOLE)}")
+    assert "belongs to another cluster" in output("capacity threshold 90", 1)
+    Path("dev.conf").write_text(f"bootstrap.servers={dev.bootstrap}")
+    assert "capacity" not in output("configs describe --broker-defaults --context dev.conf")
+    output(f"tasks list --console {url(dev, CONSOLE)}")
+    configure(f"bootstrap.servers={closed_address}")  # as if only the console were forwarded
+    output("tasks list")
+
+
+def test_a_broker_list_is_not_replaced_by_the_variable(dev, prod, monkeypatch):
+    Path("dev.conf").write_text(f"metadata.broker.list={dev.bootstrap}")
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", prod.bootstrap)
+    assert "in-dev" in output("topics list --command-config dev.conf")
+    monkeypatch.setenv("KAVKA_COMMAND_CONFIG", "dev.conf")
+    assert "Unset one of them" in output("topics list", 1)
+    port = dev.bootstrap.rpartition(":")[2]
+    monkeypatch.setenv("KAVKA_BOOTSTRAP_SERVER", f"localhost:{port}")  # the same broker
+    done = run("topics", "list")
+    assert "in-dev" in done.stdout and done.stderr == ""
+
+
 def test_a_copied_cluster_id_does_not_make_two_clusters_one(prod, tmp_path, monkeypatch):
     cluster_id = read_file(f"{prod.data_dir}/meta.properties")["cluster.id"]
     with running_broker(tmp_path / "data", {"cluster.id": cluster_id}) as namesake:
@@ -349,12 +374,10 @@ def test_a_contexts_password_needs_verified_tls(stranger):
 # -- warnings -------------------------------------------------------------------------------
 
 
-def test_a_named_service_of_another_cluster_is_reported(dev, prod, monkeypatch):
+def test_a_named_registry_of_another_cluster_is_reported(dev, prod, monkeypatch):
     monkeypatch.setenv("KAVKA_SCHEMA_REGISTRY_URL", url(dev, REGISTRY))
     assert "belongs to another cluster" in output(f"schemas list -b {prod.bootstrap}")
     assert "Warning" not in output(f"schemas list -b {dev.bootstrap}")
-    configure(f"console.url={url(dev, CONSOLE)}")
-    assert "belongs to another cluster" in output("tasks list --context prod/client")
 
 
 @pytest.mark.parametrize(
