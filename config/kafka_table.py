@@ -30,9 +30,10 @@ _ACCEPTED: Final = {
         unstable.api.versions.enable unstable.feature.versions.enable
         unstable.metadata.versions.enable
         """,
-    "leaders are elected from the ISR": """
-        eligible.leader.replicas.enable unclean.leader.election.interval.ms
+    "eligible leader replicas are on unless inter.broker.protocol.version is set": """
+        eligible.leader.replicas.enable
         """,
+    "unclean elections do not wait for an interval": "unclean.leader.election.interval.ms",
     "share groups are always enabled and use the built-in assignor and persister": """
         group.share.assignors group.share.dlq.manager.class.name group.share.enable
         group.share.initialize.retry.interval.ms group.share.max.groups
