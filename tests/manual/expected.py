@@ -184,6 +184,9 @@ EXPECTED = {
         not_run={"mkdir -p orders": "needs an SSH server"},
     ),
     "docs/chaos.md": Expected(not_run={"kavka sweep": "needs a Spring project"}),
+    "docs/junit.md": Expected(
+        not_run={"-import org.springframework.kafka.test.context.EmbeddedKafka;": "an excerpt"}
+    ),
     "docs/testing.md": Expected(TUTORIAL),
     "docs/tutorial.md": Expected(
         TUTORIAL,
