@@ -14,6 +14,9 @@ cannot notice them. But a running broker *overrules* it by emptying its znode, w
 witness out, until ``kavka cluster rejoin``. Running brokers stop only if several witnesses
 outnumber them; those then create ``/kavka/recovery``. ``kavka cluster recover`` removes it. The
 brokers of a machine count as one, because they share their configuration and its mistakes.
+
+A log directory that ZooKeeper does not know (``change_counts.py``) is kept out too. With a count
+that is not higher, it proves nothing against ZooKeeper, so its broker is no witness.
 """
 
 import asyncio
@@ -27,6 +30,12 @@ from kavka.replication import znodes
 from kavka.replication.controller.channels import BrokerChannel, ControlRequest, ControlResponse
 from kavka.replication.membership import known_brokers
 from kavka.replication.membership.registration import RegistrationError
+from kavka.replication.stale_disks.change_counts import (
+    NO_COUNTS,
+    is_known,
+    stored_counts,
+    with_counts,
+)
 from kavka.replication.store.base import (
     ANY_VERSION,
     BadVersion,
@@ -42,7 +51,7 @@ from kavka.replication.store.base import (
     WatchEvent,
 )
 from kavka.replication.store.retrying import SessionRetryingStore, across_sessions
-from kavka.replication.znodes import BadNode, TopicNode
+from kavka.replication.znodes import BadNode, ChangeCountNode, TopicNode
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import report_fatal, start_restarting
 from kavka.runtime.time_slicing import gather_in_batches
@@ -65,20 +74,10 @@ _REJOIN: Final = (
     "If this ZooKeeper is current and that broker has run against another one, run kavka cluster "
     "rejoin for that broker instead"
 )
-
-
-async def stored_count(store: MetadataStore, broker_id: int) -> int:
-    """Return a broker's change count in ZooKeeper, or 0 if it has none. Raises StoreError."""
-    path = znodes.change_count_path(broker_id)
-    try:
-        return znodes.decode_change_count(path, (await store.get(path))[0])[1]
-    except NoNode:
-        return 0
-
-
-def is_behind(on_disk: int, stored: int) -> bool:
-    """Return whether a disk's change count shows that it is an older copy."""
-    return on_disk < stored - 1  # the last increase may have missed the disk
+_LEFT_OUT: Final = (
+    "To keep their records, stop all brokers and run kavka cluster recover for each; otherwise run "
+    "kavka cluster rejoin for this broker, or start it with empty log.dirs"
+)
 
 
 async def stored_cluster_id(store: MetadataStore) -> str | None:
@@ -134,11 +133,7 @@ async def _report_rollback(store: MetadataStore, broker_id: int, evidence: str) 
         has_run_since = counted is not None and counted.mzxid > recovered.mzxid
         if not has_run_since and broker_id not in znodes.decode_brokers(znodes.RECOVERED, data):
             # The others have moved on without this broker, so it must not stop them.
-            return (
-                f"ZooKeeper was rebuilt without the disks of broker {broker_id}. To keep their "
-                "records, stop all brokers and run kavka cluster recover for each; otherwise run "
-                "kavka cluster rejoin for this broker, or start it with empty log.dirs"
-            )
+            return f"ZooKeeper was rebuilt without the disks of broker {broker_id}. {_LEFT_OUT}"
     reason = (
         f"ZooKeeper is older than the logs of broker {broker_id}, as after a restore from a backup "
         f"({evidence})"
@@ -173,14 +168,35 @@ async def _find_problem(
             f"ZooKeeper holds cluster {found_id}, but the logs of broker {broker_id} belong to "
             f"cluster {cluster_id}: {_LOST_OR_WRONG}. {_WAY_BACK}"
         )
-    stored = await stored_count(store, broker_id)
+    stored = (await stored_counts(store, broker_id)).latest
     if stored >= count:
         return None
     return await _report_rollback(store, broker_id, f"change count {stored}, on disk {count}")
 
 
+async def _find_unknown(store: MetadataStore, directories: LogDirectories) -> str | None:
+    """Return the error message for the log directories that ZooKeeper does not know, or None."""
+    owner = directories.owner
+    if owner is None or not directories.change_count:
+        return None
+    stored = await stored_counts(store, owner.broker_id)
+    unknown = [
+        each.path
+        for each in directories
+        # ``LogDirectories.claim`` rejects those of another cluster.
+        if each.meta and each.meta.cluster_id == owner.cluster_id and not is_known(each, stored)
+    ]
+    if not unknown:
+        return None
+    return (
+        f"ZooKeeper does not know the disks of broker {owner.broker_id} at {', '.join(unknown)}: "
+        "they have run against another ZooKeeper, were left out of a recovery, or are a very old "
+        f"copy. {_LEFT_OUT}"
+    )
+
+
 async def require_current(store: MetadataStore, directories: LogDirectories) -> None:
-    """Raise RegistrationError if ZooKeeper has lost metadata, or is being recovered.
+    """Raise RegistrationError if ZooKeeper is outdated for these disks, or is being recovered.
 
     Call this before anything is read from ZooKeeper or written to it. Raises StoreError.
     """
@@ -195,6 +211,7 @@ async def require_current(store: MetadataStore, directories: LogDirectories) -> 
             store, found_id, owner.cluster_id, owner.broker_id, directories.change_count
         )
     problem = problem or await _demanded_recovery(store) or await _open_evidence(store)
+    problem = problem or await _find_unknown(store, directories)
     if problem is not None:
         raise RegistrationError(problem)
 
@@ -331,15 +348,19 @@ class RollbackGuard:
                 try:
                     data, stat = await store.get(path)
                 except NoNode:
-                    count = self._count + 1
-                    await store.create(path, znodes.encode_change_count(self._cluster_id, count))
+                    increased = self._increased(NO_COUNTS)
+                    await store.create(path, znodes.encode_change_count(increased))
                 else:
-                    count = max(self._count, znodes.decode_change_count(path, data)[1]) + 1
-                    body = znodes.encode_change_count(self._cluster_id, count)
-                    await store.set(path, body, stat.version)
+                    increased = self._increased(znodes.decode_change_count(path, data))
+                    await store.set(path, znodes.encode_change_count(increased), stat.version)
                 break
-        self._count = count
-        await self._directories.store_change_count(count)
+        self._count = increased.latest
+        await self._directories.store_change_count(self._count)
+
+    def _increased(self, stored: ChangeCountNode) -> ChangeCountNode:
+        count = max(self._count, stored.latest) + 1
+        counts = {each.generation: count for each in self._directories.online()}
+        return with_counts(stored, self._cluster_id, counts)._replace(latest=count)
 
     def _accept(self, data: bytes | None) -> bool:
         is_current = self._is_current(data)
@@ -352,7 +373,7 @@ class RollbackGuard:
         if data is None:
             return self._count == 0
         try:
-            cluster_id, count = znodes.decode_change_count(self._path, data)
+            cluster_id, count, _ = znodes.decode_change_count(self._path, data)
         except BadNode:
             return False
         return cluster_id == self._cluster_id and count >= self._count

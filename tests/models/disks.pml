@@ -69,10 +69,9 @@
 #define ALLOWS(kinds) (((KINDS) & (kinds)) != 0)
 
 #define EPOCH_GAP 20
-#define GENERATIONS_PER_TICK 60
 #define NOBODY BROKERS
 
-/* Brokers and records form sets, as bits. A log is the set of its records. */
+/* Brokers, records and generations form sets, as bits. A log is the set of its records. */
 #define ONLY(n) (1 << (n))
 #define HAS(set, n) (((set) & ONLY(n)) != 0)
 #define SIZE(set) (HAS(set, 0) + HAS(set, 1) + HAS(set, 2))
@@ -84,19 +83,19 @@
 typedef Disk {
     bool is_used;     /* has meta.properties */
     bool lacks_boot;  /* the operator has deleted .kavka_boot */
-    byte generation;
-    byte count;       /* the change count */
+    short generations;
+    byte count;       /* the change count, */
+    byte counted_in;  /* and the generation that stored it */
     byte log;
     byte epoch;       /* of the last record; loading drops later, empty epochs */
     byte created      /* stands for the time of the log's first record; 0 without one */
 }
 
 typedef Znodes { /* of one broker */
-    byte start_number;
     byte generation;  /* 0 without a history */
     byte count;
+    short counted;    /* the generations that it has counted changes of */
     bool is_listed;   /* its log conflicts */
-    byte listed_at;
     byte listed_log;  /* the fingerprint: Disk.created, */
     byte listed_rank  /* and RANK */
 }
@@ -109,7 +108,6 @@ typedef ZooKeeper {
     byte isr;         /* with the eligible replicas; empty if only last_known is left */
     byte last_known;
     byte witnesses;   /* those that are not overruled */
-    byte recovered_at;
     Znodes node[BROKERS]
 }
 
@@ -127,16 +125,30 @@ byte connected = LIVE;
 
 #define RANK(b) (disk[b].epoch * 4 + SIZE(disk[b].log))
 #define IS_AHEAD(b) (disk[b].count > zk.node[b].count)
-/* stale_disks/rollback.py:is_behind */
+/* stale_disks/change_counts.py:is_behind */
 #define IS_BEHIND(b) (disk[b].count + 1 < zk.node[b].count)
+#ifdef ADMITS_UNKNOWN_DISKS
+#define IS_UNKNOWN(b) false
+#else
+/* stale_disks/change_counts.py:is_known */
+#define IS_UNKNOWN(b) (disk[b].count && !HAS(zk.node[b].counted, disk[b].counted_in))
+#endif
+#ifdef ORDERS_GENERATIONS
+#define HAS_LATEST(b) (disk[b].generations >= ONLY(zk.node[b].generation))
+#else
+#define HAS_LATEST(b) HAS(disk[b].generations, zk.node[b].generation)
+#endif
+/* stale_disks/disk_history.py:has_latest_generation, or else the change counts */
+#define IS_LATEST(b) (zk.node[b].generation -> HAS_LATEST(b) : !IS_BEHIND(b))
 #define HAS_FINGERPRINT(b) (disk[b].created && disk[b].created == zk.node[b].listed_log)
 #define IS_RECOGNISED(b) (HAS_FINGERPRINT(b) && RANK(b) <= zk.node[b].listed_rank)
 #define CONFLICTS(b) (zk.node[b].is_listed || IS_RECOGNISED(b))
+#define IS_ADMITTED(b) (!IS_AHEAD(b) && !IS_UNKNOWN(b))
 #define IS_STOPPED(b) (!HAS(zk.registered, b))
 
 byte epoch_of[RECORDS], offset_of[RECORDS];
-byte records, logs, starts, interruptions, disk_faults; /* so far */
-byte commands;                                          /* so far; also the time */
+byte records, logs, starts, interruptions, disk_faults, commands; /* so far */
+byte drawn[BROKERS]; /* the last generation; a new number stands for a random one */
 
 /* What no broker knows. */
 bool is_outdated;       /* the live ZooKeeper, from its fault until a recovery */
@@ -144,11 +156,10 @@ bool had_zookeeper_fault;
 byte promised;
 byte rivals;            /* the records that an outdated ZooKeeper has admitted */
 byte strayed;           /* the brokers that ran against a copy of ZooKeeper */
-byte left_out;          /* the brokers whose disks a recovery has not read */
+byte left_out;          /* the brokers with a disk that a recovery has not read and not admitted */
 byte unhandled;         /* the brokers that have not started since they lost a disk */
 byte saved_count[BROKERS]; /* in the backup */
-bool has_started_since_snapshot, has_written_since_snapshot;
-byte log_read;          /* OWNER's, by the latest command that kept no earlier fingerprint */
+bool has_started_since_snapshot;
 #define HAS_SNAPSHOT disk[SNAPSHOT].is_used
 #define IS_CURRENT (connected == LIVE && !is_outdated)
 
@@ -164,15 +175,16 @@ bool no_broker_is_kept_out = true, no_healthy_disk_is_refused = true;
 
 /* Variables of one step, which end_step clears. */
 byte b, i, j, r, s, best, set, number, reaches;
-bool is_full, is_suspect;
+bool is_full, is_suspect, is_copy;
 
 #define WHEN(condition, action) if :: condition -> action :: else fi
 
 inline copy_disk(to, from) {
     disk[to].is_used = disk[from].is_used;
     disk[to].lacks_boot = disk[from].lacks_boot;
-    disk[to].generation = disk[from].generation;
+    disk[to].generations = disk[from].generations;
     disk[to].count = disk[from].count;
+    disk[to].counted_in = disk[from].counted_in;
     disk[to].log = disk[from].log;
     disk[to].epoch = disk[from].epoch;
     disk[to].created = disk[from].created
@@ -180,14 +192,12 @@ inline copy_disk(to, from) {
 
 inline forget_snapshot() {
     copy_disk(SNAPSHOT, NEW_DISK);
-    has_started_since_snapshot = false;
-    has_written_since_snapshot = false;
-    log_read = 0
+    has_started_since_snapshot = false
 }
 
 inline end_step() {
     b = 0; i = 0; j = 0; r = 0; s = 0; best = 0; set = 0; number = 0; reaches = 0;
-    is_full = false; is_suspect = false;
+    is_full = false; is_suspect = false; is_copy = false;
     WHEN(disk_faults == DISK_FAULTS, forget_snapshot()); /* it can no longer return */
     skip
 }
@@ -200,13 +210,11 @@ inline copy_zookeeper(to, from) {
     store[to].isr = store[from].isr;
     store[to].last_known = store[from].last_known;
     store[to].witnesses = store[from].witnesses;
-    store[to].recovered_at = store[from].recovered_at;
     EACH(i) {
-        store[to].node[i].start_number = store[from].node[i].start_number;
         store[to].node[i].generation = store[from].node[i].generation;
         store[to].node[i].count = store[from].node[i].count;
+        store[to].node[i].counted = store[from].node[i].counted;
         store[to].node[i].is_listed = store[from].node[i].is_listed;
-        store[to].node[i].listed_at = store[from].node[i].listed_at;
         store[to].node[i].listed_log = store[from].node[i].listed_log;
         store[to].node[i].listed_rank = store[from].node[i].listed_rank
     }
@@ -275,12 +283,15 @@ inline follow(n) {
  * stops two above its saved copies, because no rule tells larger differences apart. */
 inline count_change(n) {
     number = MAX(saved_count[n], (n == OWNER -> disk[SNAPSHOT].count : 0));
+    zk.node[n].counted = zk.node[n].counted | ONLY(zk.node[n].generation);
     if
     :: is_full && n == b -> zk.node[n].count++
     :: else ->
         WHEN(zk.node[n].count < number + 2, zk.node[n].count++);
         disk[n].count = zk.node[n].count;
-        disk[n].generation = zk.node[n].generation /* _retry_generation */
+        disk[n].counted_in = zk.node[n].generation;
+        /* _retry_generation */
+        disk[n].generations = disk[n].generations | ONLY(zk.node[n].generation)
     fi
 }
 
@@ -338,11 +349,8 @@ inline close_logs(n) {
 
 /* stale_disks/disk_history.py:DiskHistory.load */
 inline compare_with_history() {
-    is_suspect = !disk[b].generation || disk[b].lacks_boot;
-    if
-    :: zk.node[b].generation -> WHEN(disk[b].generation < zk.node[b].generation, is_suspect = true)
-    :: else -> WHEN(IS_BEHIND(b), is_suspect = true)
-    fi
+    is_suspect = !disk[b].generations || disk[b].lacks_boot || !IS_LATEST(b);
+    is_copy = is_suspect
 }
 
 /* stale_disks/conflicting_logs.py:set_aside_conflicting */
@@ -363,17 +371,24 @@ inline set_aside_conflicting() {
 }
 
 /* stale_disks/disk_history.py:DiskHistory.begin_generation and
- * storage/directories/log_directory.py:LogDirectory.store_generation */
+ * storage/directories/log_directory.py:LogDirectory.begin_generation */
 inline begin_generation() {
-    number = MAX(zk.recovered_at, zk.node[b].listed_at) * GENERATIONS_PER_TICK;
-    number = MAX(number, zk.node[b].generation) + zk.node[b].start_number;
-    number = MAX(number, disk[b].generation + 1);
+    drawn[b]++;
+    if
+    :: is_full ->
 #ifdef KEEPS_GENERATION
-    WHEN(is_full, number = disk[b].generation);
+        skip
+#else
+        zk.node[b].generation = drawn[b]
 #endif
-    WHEN(!is_full, disk[b].generation = number);
-    disk[b].lacks_boot = false;
-    WHEN(reaches >= GENERATION_STORED, zk.node[b].generation = number)
+    :: else ->
+#ifndef COPY_KEEPS_GENERATIONS
+        WHEN(is_copy, disk[b].generations = 0);
+#endif
+        disk[b].generations = disk[b].generations | ONLY(drawn[b]);
+        disk[b].lacks_boot = false;
+        WHEN(reaches >= GENERATION_STORED, zk.node[b].generation = drawn[b])
+    fi
 }
 
 inline start() {
@@ -387,14 +402,17 @@ inline start() {
         no_healthy_disk_is_refused = !IS_CURRENT || HAS(strayed | left_out, b);
         assert(no_healthy_disk_is_refused);
         WHEN(!zk.registered, zk.witnesses = zk.witnesses | ONLY(b))
-    :: zk.has_cluster && !IS_AHEAD(b) && zk.witnesses /* stale_disks/rollback.py:_open_evidence */
+    :: zk.has_cluster && !IS_AHEAD(b) && IS_UNKNOWN(b) -> /* stale_disks/rollback.py:_find_unknown */
+        printf("  ZooKeeper does not know its disk\n");
+        no_healthy_disk_is_refused = !IS_CURRENT || HAS(strayed | left_out, b);
+        assert(no_healthy_disk_is_refused)
+    :: zk.has_cluster && IS_ADMITTED(b) && zk.witnesses /* stale_disks/rollback.py:_open_evidence */
     :: else ->
         disk[b].is_used = true;
         if
         :: reaches == LOADED -> close_logs(b)
         :: else ->
             compare_with_history();
-            zk.node[b].start_number++; /* starts.py:next_start */
             set_aside_conflicting();
             /* stale_disks/copied_logs.py:adopt_at_startup */
             zk.epoch = MAX(zk.epoch, disk[b].epoch);
@@ -407,8 +425,7 @@ inline start() {
         :: reaches == REGISTERED ->
             count_change(b); /* stale_disks/rollback.py:RollbackGuard.start */
             WHEN(b == OWNER && HAS_SNAPSHOT && connected == LIVE,
-                 has_started_since_snapshot = true;
-                 WHEN(!is_full, has_written_since_snapshot = true));
+                 has_started_since_snapshot = true);
             zk.registered = zk.registered | ONLY(b);
             settle()
         :: else
@@ -425,18 +442,18 @@ inline list_conflict(n, conflicts) {
     if
     :: zk.node[n].listed_log && !HAS_FINGERPRINT(n) && !(zk.node[n].is_listed && disk[n].created)
     :: else ->
-        WHEN(n == OWNER, log_read = disk[n].created);
         zk.node[n].listed_log = (zk.node[n].is_listed -> disk[n].created : 0);
         zk.node[n].listed_rank = (zk.node[n].is_listed -> RANK(n) : 0)
-    fi;
-    zk.node[n].listed_at = (zk.node[n].is_listed || zk.node[n].listed_log -> commands : 0)
+    fi
 }
 
 #ifdef FORGETS_CHOICE
 #define IS_REJECTED(n) false
+#elif defined(RECOVERY_TRUSTS_UNKNOWN_DISKS)
+#define IS_REJECTED(n) IS_RECOGNISED(n)
 #else
 /* broker/cluster/recovery/rebuild.py:Recovery._rejected_copies */
-#define IS_REJECTED(n) IS_RECOGNISED(n)
+#define IS_REJECTED(n) (IS_RECOGNISED(n) || (IS_UNKNOWN(n) && !IS_AHEAD(n)))
 #endif
 
 /* One round of broker/cluster/recovery/plan.py:_best: a trusted broker overrules the best log. */
@@ -448,6 +465,19 @@ inline prefer(trusted) {
              best = i)
     }
     skip
+}
+
+/* broker/cluster/recovery/survey.py:_begin_generations and
+ * broker/cluster/recovery/rebuild.py:Recovery._write_history */
+inline mark_surveyed(n) {
+#ifdef RECOVERY_KEEPS_GENERATION
+    zk.node[n].generation = 0
+#else
+    drawn[n]++;
+    WHEN(disk[n].generations,
+         disk[n].generations = (disk[n].lacks_boot -> 0 : disk[n].generations) | ONLY(drawn[n]));
+    zk.node[n].generation = (IS_BEHIND(n) -> 0 : drawn[n])
+#endif
 }
 
 /* broker/cluster/recovery/rebuild.py:Recovery._rebuild_cluster, for all brokers that have their
@@ -480,21 +510,22 @@ inline recover() {
         :: disk[i].is_used ->
             close_logs(i);
             list_conflict(i, !INCLUDES(disk[best].log, disk[i].log));
-            zk.node[i].generation = 0;
-            zk.node[i].count = MAX(zk.node[i].count, disk[i].count)
-        :: else
+            zk.node[i].count = MAX(zk.node[i].count, disk[i].count);
+            mark_surveyed(i);
+            zk.node[i].counted = disk[i].generations | ONLY(disk[i].counted_in)
+        :: else -> zk.node[i].generation = 0; zk.node[i].counted = 0
         fi
     }
-    WHEN(left_out && !HAS(unhandled, OWNER), forget_snapshot()); /* point 4 above */
-    WHEN(disk[SNAPSHOT].count > zk.node[OWNER].count, left_out = ONLY(OWNER));
+    WHEN(disk[SNAPSHOT].count > zk.node[OWNER].count
+         || (disk[SNAPSHOT].count && !HAS(zk.node[OWNER].counted, disk[SNAPSHOT].counted_in)),
+         left_out = ONLY(OWNER));
     zk.last_known = 0;
-    zk.recovered_at = commands;
     zk.has_cluster = true;
     zk.witnesses = 0;
     is_outdated = false
 }
 
-#define MAY_REJOIN(n) (disk[n].is_used && (IS_AHEAD(n) || HAS(zk.witnesses, n)))
+#define MAY_REJOIN(n) (disk[n].is_used && (!IS_ADMITTED(n) || HAS(zk.witnesses, n)))
 
 /* broker/cluster/recovery/rejoin.py:rejoin_broker */
 inline rejoin() {
@@ -502,12 +533,16 @@ inline rejoin() {
     commands++;
     close_logs(b);
     set = zk.isr == ONLY(b) || zk.last_known == ONLY(b); /* _is_last */
+#ifndef REJOIN_KEEPS_ANY_LAST_LOG
+    /* _usable_copies */
+    set = set && (IS_LATEST(b) || (IS_ADMITTED(b) && !IS_RECOGNISED(b)));
+#endif
     if
     :: set -> zk.epoch = MAX(zk.epoch, disk[b].epoch) + 1
     :: else -> leave_isr()
     fi;
     list_conflict(b, !set);
-    zk.node[b].listed_at = commands;
+    zk.node[b].counted = zk.node[b].counted | ONLY(disk[b].counted_in);
     zk.node[b].count = MAX(zk.node[b].count, disk[b].count);
     zk.witnesses = zk.witnesses & ~ONLY(b);
     WHEN(disk_faults, forget_lost_records())
@@ -535,11 +570,8 @@ inline lose_disk(replacement) {
     forget_lost_records()
 }
 
-#define MAY_RETURN (!(disk[SNAPSHOT].log & rivals) || disk[SNAPSHOT].created == log_read \
-                    || disk[SNAPSHOT].count > zk.node[b].count)
-
-#define IS_REPORTED \
-    (had_zookeeper_fault -> !has_written_since_snapshot : !has_started_since_snapshot)
+#define MAY_RETURN true
+#define IS_REPORTED (!has_started_since_snapshot)
 
 inline restore_disk() {
     printf("the disk of broker %d is restored: reported=%d\n", b, IS_REPORTED);
@@ -566,7 +598,6 @@ inline run_against_copy() {
     had_zookeeper_fault = true;
     strayed = ONLY(b);
     connected = BACKUP;
-    reaches = REGISTERED;
     start();
     WHEN(zk.leader == b && records < RECORDS, produce());
     connected = LIVE;
@@ -576,9 +607,7 @@ inline run_against_copy() {
 #define MAY_START (IS_STOPPED(b) && starts < STARTS)
 #define DISK_MAY_FAIL (IS_STOPPED(b) && disk_faults < DISK_FAULTS)
 #define HAS_BACKUP store[BACKUP].has_cluster
-#define HAS_ALL_WRITES \
-    (!HAS(unhandled | zk.last_known, b) && !IS_BEHIND(b))
-#define MAY_STRAY (ALLOWS(COPY) && IS_STOPPED(b) && HAS_BACKUP && HAS_ALL_WRITES)
+#define MAY_STRAY (ALLOWS(COPY) && IS_STOPPED(b) && HAS_BACKUP)
 #define STEP(action) d_step { action; end_step() }
 
 inline for_any_broker() {
@@ -589,7 +618,7 @@ inline for_any_broker() {
         :: reaches = REGISTERED
         :: interruptions < INTERRUPTIONS ->
             interruptions++; select(reaches : LOADED .. COUNT_STORED)
-        :: DISK_MAY_FAIL && disk[b].generation ->
+        :: DISK_MAY_FAIL && disk[b].generations ->
             disk_faults++; is_full = true; reaches = REGISTERED
         fi;
         starts++;
@@ -599,7 +628,12 @@ inline for_any_broker() {
     :: STEP(DISK_MAY_FAIL && b == OWNER && HAS_SNAPSHOT && MAY_RETURN -> restore_disk())
     :: STEP(DISK_MAY_FAIL && disk[b].is_used ->
             printf("broker %d gets a new disk\n", b); lose_disk(NEW_DISK))
-    :: STEP(MAY_STRAY -> run_against_copy())
+    :: MAY_STRAY ->
+        if
+        :: reaches = REGISTERED
+        :: interruptions < INTERRUPTIONS -> interruptions++; reaches = GENERATION_STORED
+        fi;
+        STEP(run_against_copy())
     :: STEP(commands < COMMANDS && IS_CURRENT && MAY_REJOIN(b) -> rejoin())
     :: STEP(true)
     fi
@@ -619,8 +653,9 @@ inline begin() {
     zk.has_cluster = true; zk.leader = 0; zk.isr = EVERYONE; zk.registered = EVERYONE;
     EACH(i) {
         copy_disk(i, NEW_DISK);
-        disk[i].is_used = true; disk[i].generation = 1; disk[i].count = 2;
-        zk.node[i].start_number = 1; zk.node[i].generation = 1; zk.node[i].count = 2;
+        disk[i].is_used = true; disk[i].generations = ONLY(1); disk[i].count = 2;
+        disk[i].counted_in = 1; drawn[i] = 1;
+        zk.node[i].generation = 1; zk.node[i].count = 2; zk.node[i].counted = ONLY(1);
         saved_count[i] = 0
     }
     for (r : 0 .. RECORDS - 1) { epoch_of[r] = 0; offset_of[r] = 0 }

@@ -290,7 +290,7 @@ def _same_mount(before: Any) -> Any:
 
 
 def _failure_ignored(before: Any) -> Any:
-    return lambda self, directory: before(self, directory)._replace(failed=False)
+    return lambda self, directory: False
 
 
 def _answer_ignored(before: Any) -> Any:
@@ -450,7 +450,7 @@ MUTANTS: Final = (
     Mutant(
         "a remounted disk may have dropped writes",
         meta,
-        "read_generation",
+        "read_generations",
         _same_mount,
         traits=("dropping",),
         seed=16,
@@ -458,7 +458,7 @@ MUTANTS: Final = (
     Mutant(
         "a failed disk may have dropped writes",
         DiskHistory,
-        "_record_of",
+        "_has_failed",
         _failure_ignored,
         traits=("dropping",),
         seed=36,

@@ -189,11 +189,11 @@ def _run_command(node: Node, command: Callable[..., Any], kill_after: float | No
 def is_ahead(node: Node) -> bool:
     """Return whether a broker or its disks have a higher change count than ZooKeeper."""
     path, tree = znodes.change_count_path(node.broker_id), node.zookeeper.tree
-    stored = znodes.decode_change_count(path, tree.get(path)[0])[1] if tree.exists(path) else 0
+    stored = znodes.decode_change_count(path, tree.get(path)[0]).latest if tree.exists(path) else 0
     if node.is_ready and node.process.broker.rollback._count > stored:
         return True  # the count is on its way to the disks
     return any(
-        meta.read_change_count(node.fs, each, meta.read_meta(node.fs, each)) > stored
+        meta.read_change_count(node.fs, each, meta.read_meta(node.fs, each))[0] > stored
         for each in node.settings["log.dirs"].split(",")
     )
 

@@ -18,7 +18,8 @@ from tests.simulator import node
 from tests.simulator.cluster import TP, Cluster
 from tests.simulator.lagging_store import LaggingStore
 from tests.simulator.node import Node
-from tests.simulator.restores import run_recover
+from tests.simulator.restore_steps import refusal
+from tests.simulator.restores import run_recover, run_rejoin
 from tests.simulator.steps import (
     OLD_PROTOCOL,
     RECORDS,
@@ -340,11 +341,11 @@ def test_its_late_generation_does_not_pass_for_its_replacements(monkeypatch):
 
 
 def test_it_does_not_build_on_its_replacements_generation(monkeypatch):
-    async def hang_and_catch_up(history, number, catch_up=DiskHistory.catch_up):
+    async def hang_and_catch_up(history, catch_up=DiskHistory.catch_up):
         monkeypatch.setattr(DiskHistory, "catch_up", catch_up)
         old.process.loop.pause()
         await asyncio.sleep(0.01)
-        await catch_up(history, number)
+        await catch_up(history)
 
     cluster = with_records()
     old = cluster.nodes[2]
@@ -411,11 +412,16 @@ def test_its_disk_is_outdated_if_it_was_replaced_right_after_a_recovery(
     cluster.zookeeper.reassign({TP: sorted(ALL)})
     cluster.wait(lambda: cluster.isr() == ALL)
     # Until then, the old disk's higher change count keeps its broker out.
-    old_count = int(cluster.nodes[2].fs.read_bytes(f"/data/{CHANGE_COUNT}").split()[0])
+    old_count = int(cluster.nodes[2].fs.read_bytes(f"/data/{CHANGE_COUNT}").split(b",")[0])
     while new.process.broker.rollback._count < old_count:
         new.process.loop.call_soon(new.process.broker.rollback.note_change)
         pass_time(cluster, 1)
     produce(cluster, 1)
+    if 2 not in surveyed:
+        new.kill(power=False)
+        pass_time(cluster, 3)
+        assert "does not know the disks" in refusal(cluster, 2)
+        run_rejoin(cluster.nodes[2])
     assert_old_disk_is_outdated(cluster, new)
 
 
@@ -440,7 +446,7 @@ def test_its_failure_at_a_path_that_its_replacement_lacks_leaves_its_disk_outdat
     cluster.wait(lambda: has_failed_to_start(cluster, "/data is offline"), 60)
     data, _ = cluster.zookeeper.tree.get(znodes.log_dirs_path(2))
     history = znodes.decode_log_dirs("", data)
-    assert history["/data"] == history["/more"]._replace(failed=True)
+    assert history["/data"] == (0, True) and history["/more"].generation
 
 
 def test_it_does_not_register_if_it_was_replaced_while_starting():

@@ -48,6 +48,12 @@ from kavka.replication.controller.override_store import OverrideStore
 from kavka.replication.controller.producer_ids import id_from_clock
 from kavka.replication.membership import registration
 from kavka.replication.stale_disks import rollback
+from kavka.replication.stale_disks.change_counts import (
+    is_behind,
+    is_known,
+    stored_counts,
+    with_counts,
+)
 from kavka.replication.stale_disks.conflicting_logs import (
     conflict_nodes,
     forget_conflicts,
@@ -56,7 +62,7 @@ from kavka.replication.stale_disks.conflicting_logs import (
 from kavka.replication.store.base import MetadataStore, NoNode, StoreError
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.stored_metadata import read_topic_nodes
-from kavka.replication.znodes import BadNode, StateNode, TopicNode
+from kavka.replication.znodes import BadNode, ChangeCountNode, DirectoryRecord, StateNode, TopicNode
 from kavka.runtime.clock import Clock
 from kavka.storage.directories.meta import LogDirectoryError
 
@@ -92,7 +98,7 @@ async def recover_broker(
 
     ``brokers`` are all brokers whose disks take part. ``say`` gets the lines of output.
     """
-    async with surveyed(config, world, open_store) as (survey, store):
+    async with surveyed(config, world, open_store, marks=True) as (survey, store):
         await Recovery(store, config, world.clock, brokers, say).run(survey)
 
 
@@ -101,10 +107,12 @@ async def surveyed(
     config: BrokerConfig,
     world: Machine,
     open_store: Callable[[BrokerConfig], Awaitable[MetadataStore]],
+    *,
+    marks: bool = False,
 ) -> AsyncIterator[tuple[Survey, MetadataStore]]:
     """Survey a stopped broker's disks and open its ZooKeeper. Errors become RecoveryError."""
     with as_recovery_errors():
-        survey = await survey_disks(config, world)
+        survey = await survey_disks(config, world, marks=marks)
         store = await open_store(config)
         try:
             yield survey, store
@@ -223,36 +231,51 @@ class Recovery:
 
     async def _rebuild_cluster(self, cluster_id: str, surveys: Sequence[Survey]) -> None:
         store = self._store
-        counts = {id_: await rollback.stored_count(store, id_) for id_ in self._brokers}
+        stored = {id_: await stored_counts(store, id_) for id_ in self._brokers}
+        counts = {id_: each.latest for id_, each in stored.items()}
         ahead = {each.broker_id for each in surveys if each.change_count > counts[each.broker_id]}
         behind = {
             each.broker_id
             for each in surveys
-            if rollback.is_behind(each.change_count, counts[each.broker_id])
+            if is_behind(each.change_count, counts[each.broker_id])
         }
         plan = await self._rebuild(surveys, ahead, behind)
+        await self._forget_omitted_disks()  # first: a later write would look like their broker's
         await write_nodes(store, [(znodes.RECOVERED, znodes.encode_brokers(self._brokers))])
         await self._write_diverged(surveys, plan)  # afterwards, or a 1.0.0 broker would ignore it
-        for broker_id in sorted(self._brokers):  # an old history would vouch for old copies
-            await self._delete_tree(znodes.log_dirs_path(broker_id))
-        nodes = [
-            (
-                znodes.change_count_path(each.broker_id),
-                znodes.encode_change_count(
-                    cluster_id, max(each.change_count, counts[each.broker_id])
-                ),
-            )
-            for each in surveys
-        ]
-        await write_nodes(store, nodes)
+        for survey in surveys:
+            await self._write_history(survey, stored[survey.broker_id])
+        await write_nodes(store, [_count_node(each, stored[each.broker_id]) for each in surveys])
         await self._finish(cluster_id, plan)
+
+    async def _forget_omitted_disks(self) -> None:
+        """Keep the disks of omitted brokers out, because their logs may conflict unnoticed."""
+        counted = set(map(int, await self._children(znodes.CHANGE_COUNTS)))
+        for broker_id in sorted(counted - self._brokers):
+            await self._delete_tree(znodes.log_dirs_path(broker_id))
+            stored = await stored_counts(self._store, broker_id)
+            body = znodes.encode_change_count(stored._replace(by_generation={}))
+            await write_nodes(self._store, [(znodes.change_count_path(broker_id), body)])
+
+    async def _write_history(self, survey: Survey, stored: ChangeCountNode) -> None:
+        """Make the surveyed directories the broker's latest, except for older copies."""
+        count = max(survey.change_count, stored.latest)
+        records = {
+            each.path: DirectoryRecord(each.generations[0])
+            for each in survey.directories
+            if each.generations and not is_behind(each.change_count, count)
+        }
+        path = znodes.log_dirs_path(survey.broker_id)
+        await self._delete_tree(path)
+        if records:
+            await write_nodes(self._store, [(path, znodes.encode_log_dirs(records))])
 
     async def _rebuild(
         self, surveys: Sequence[Survey], ahead: Collection[int], behind: Collection[int] = ()
     ) -> Plan:
         """Write the topics, the settings that protect their records, and the counters of ids."""
         await registration.prepare_store(self._store)
-        rejected = await self._rejected_copies(surveys)
+        rejected = await self._rejected_copies(surveys, ahead)
         plan = plan_recovery(surveys, await self._stored_topics(), ahead, behind, rejected)
         await self._cancel_pending_work()
         for name in plan.dropped:
@@ -293,15 +316,21 @@ class Recovery:
         for line in _summary(len(plan.topics), was_wiped, is_standalone=self._config.embedded):
             self._say(line)
 
-    async def _rejected_copies(self, surveys: Sequence[Survey]) -> set[Copy]:
-        """Return the logs that an earlier command has listed as conflicting."""
+    async def _rejected_copies(
+        self, surveys: Sequence[Survey], ahead: Collection[int]
+    ) -> set[Copy]:
+        """Return the logs that an earlier command has listed, or that are on unknown disks.
+
+        ZooKeeper cannot know the directories of a broker that is ``ahead`` of it.
+        """
         rejected = set()
         for survey in surveys:
+            if survey.broker_id not in ahead:
+                stored = await stored_counts(self._store, survey.broker_id)
+                unknown = {each.path for each in survey.directories if not is_known(each, stored)}
+                rejected |= {copy for copy in survey.copies if copy.log_dir in unknown}
             fingerprints = await stored_fingerprints(self._store, survey.broker_id)
-            for copy in survey.copies:
-                listed = fingerprints.get(partition_of(copy))
-                if listed is not None and listed.covers(copy.fingerprint):
-                    rejected.add(copy)
+            rejected |= {copy for copy in survey.copies if copy.is_among(fingerprints)}
         return rejected
 
     async def _stored_topics(self) -> dict[str, StoredTopic]:
@@ -478,6 +507,17 @@ class Recovery:
         await asyncio.gather(*(self._delete_tree(f"{path}/{name}") for name in names))
         with suppress(NoNode):
             await self._store.delete(path)
+
+
+def _count_node(survey: Survey, stored: ChangeCountNode) -> tuple[str, bytes]:
+    """Return the znode that admits only the surveyed directories, and their snapshots."""
+    counts = {
+        generation: survey.change_count
+        for each in survey.directories
+        for generation in (*each.generations, each.counted_in)
+    }
+    node = with_counts(stored._replace(by_generation={}), survey.cluster_id, counts)
+    return znodes.change_count_path(survey.broker_id), znodes.encode_change_count(node)
 
 
 def _infers_compaction(name: str, topic: TopicPlan, stored: Mapping[str, str]) -> bool:

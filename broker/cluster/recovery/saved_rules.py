@@ -16,6 +16,7 @@ from kavka.config.listener_overrides import extends, file_values
 from kavka.config.listeners import LISTENER_SETTINGS
 from kavka.config.options import SECURITY_PREFIXES
 from kavka.replication.controller.override_store import OverrideStore
+from kavka.replication.stale_disks.change_counts import is_behind
 from kavka.replication.znodes import DEFAULT_ENTITY
 from kavka.runtime.clock import Clock
 from kavka.runtime.json_input import decode_json
@@ -53,14 +54,15 @@ def read_rules(directories: LogDirectories, fs: FileSystem) -> SavedRules | None
 
     They may be from an earlier run, if a start has ended early or could not write them.
     """
-    generation = max(each.generation for each in directories)
-    last_used = [each for each in directories if each.generation == generation]
-    found = []
-    for each in last_used:
+    count = max(each.change_count for each in directories)
+    found: dict[tuple[int, int], SavedRules] = {}
+    for each in directories:
+        if is_behind(each.change_count, count):
+            continue
         with suppress(FileNotFoundError, UnicodeDecodeError, msgspec.DecodeError):
-            data = fs.read_bytes(os.path.join(each.path, FILE_NAME))
-            found.append(decode_json(data, SavedRules))
-    return max(found, key=lambda each: (each.generation, each.saved_ms), default=None)
+            saved = decode_json(fs.read_bytes(os.path.join(each.path, FILE_NAME)), SavedRules)
+            found[each.change_count, saved.saved_ms] = saved
+    return found[max(found)] if found else None
 
 
 class RuleSaver:

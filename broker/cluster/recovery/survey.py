@@ -14,12 +14,14 @@ from kavka.broker.cluster.recovery.saved_rules import SavedRules, read_rules
 from kavka.config import topic as topic_settings
 from kavka.config.broker import BrokerConfig
 from kavka.protocol.records.batch import read_header
+from kavka.protocol.topics import TopicPartition
 from kavka.replication import znodes
 from kavka.replication.controller.producer_ids import highest_trusted_id
-from kavka.replication.stale_disks.conflicting_logs import Fingerprint
+from kavka.replication.stale_disks.conflicting_logs import Fingerprint, Fingerprints
 from kavka.runtime.clock import Clock
 from kavka.runtime.thread_pool import ThreadPoolFactory
-from kavka.storage.directories.meta import LogDirectoryError
+from kavka.storage.directories.log_directories import LogDirectories
+from kavka.storage.directories.meta import LogDirectoryError, new_generation
 from kavka.storage.fs import FileSystem
 from kavka.storage.log.compaction_bounds import BOUNDS_FILE
 from kavka.storage.log.log import Log
@@ -55,10 +57,25 @@ class Copy(NamedTuple):
     latest_epoch: int  # may have no records
     epochs: tuple[Epoch, ...]
     was_compacted: bool = False  # at some time; surveys up to 0.10.0 do not say
+    log_dir: str = ""
 
     @property
     def fingerprint(self) -> Fingerprint:
         return Fingerprint(self.created_ms, self.end, self.latest_epoch)
+
+    def is_among(self, fingerprints: Fingerprints) -> bool:
+        """Return whether an earlier command has listed this log as conflicting."""
+        listed = fingerprints.get(TopicPartition(self.topic, self.partition))
+        return listed is not None and listed.covers(self.fingerprint)
+
+
+class Directory(NamedTuple):
+    """A log directory, with the facts that tell it from its copies."""
+
+    path: str
+    generations: tuple[int, ...]  # the latest first
+    change_count: int
+    counted_in: int
 
 
 class Survey(NamedTuple):
@@ -74,6 +91,7 @@ class Survey(NamedTuple):
     encrypts_by_default: bool = False
     encrypted_topics: tuple[str, ...] = ()  # by their latest records, or by their saved config
     saved: SavedRules | None = None
+    directories: tuple[Directory, ...] = ()
 
     def encode(self) -> bytes:
         return zlib.compress(json.dumps(self).encode())
@@ -82,16 +100,23 @@ class Survey(NamedTuple):
     def decode(cls, data: bytes) -> "Survey":
         """Decode the result of ``encode``. Raises ValueError."""
         try:
-            survey = cls(*json.loads(zlib.decompress(data)))
+            fields = json.loads(zlib.decompress(data))
+            survey = cls(*fields)
             copies = tuple(
                 copy._replace(epochs=tuple(map(Epoch._make, copy.epochs)))
                 for copy in starmap(Copy, survey.copies)
             )
             saved = msgspec.convert(survey.saved, SavedRules | None)
+            directories = msgspec.convert(survey.directories, tuple[Directory, ...])
         except (zlib.error, TypeError, msgspec.ValidationError) as error:
             raise ValueError(str(error)) from None
+        if len(fields) < len(cls._fields):  # surveys up to 1.0.0 name no directories
+            directories = (Directory("", (), survey.change_count, 0),)
         return survey._replace(
-            copies=copies, encrypted_topics=tuple(survey.encrypted_topics), saved=saved
+            copies=copies,
+            encrypted_topics=tuple(survey.encrypted_topics),
+            saved=saved,
+            directories=directories,
         )
 
 
@@ -114,21 +139,24 @@ class Machine(Protocol):
     def mount_id(self) -> Callable[[str], str]: ...
 
 
-async def survey_disks(config: BrokerConfig, world: Machine) -> Survey:
+async def survey_disks(config: BrokerConfig, world: Machine, *, marks: bool = False) -> Survey:
     """Load the logs as a starting broker does, describe them and close them again.
 
-    Raises LogDirectoryError, ConfigError, KafkaError and OSError.
+    A survey that ``marks`` the directories gives them new generations, so that no earlier snapshot
+    passes for what it has read. Raises LogDirectoryError, ConfigError, KafkaError and OSError.
     """
     config = BrokerConfig({**config.static, "log.cleaner.enable": "false"})
     logs = LogManager(config, world.disk, world.clock, rng=world.chance, workers=world.workers)
     logs.directories.open(world.mount_id)
     try:
-        return await _survey(logs, config, world.disk)
+        return await _survey(logs, config, world.disk, world.chance if marks else None)
     finally:
         await logs.stop()
 
 
-async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Survey:
+async def _survey(
+    logs: LogManager, config: BrokerConfig, fs: FileSystem, chance: Random | None
+) -> Survey:
     directories = logs.directories
     owner = directories.owner
     if owner is None or owner.cluster_id is None:
@@ -142,6 +170,8 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
     await logs.start(lambda topic: keep_all)
     if reasons := directories.offline_reasons():
         raise LogDirectoryError(f"{reasons}; repair it, or remove it from log.dirs")
+    if chance is not None:
+        _begin_generations(directories, chance)
     encrypted = {each.topic_partition.topic for each in logs if _ends_encrypted(each)}
     saved = read_rules(directories, fs)
     has_key = len(logs.key_manager.keys) > 0
@@ -159,7 +189,17 @@ async def _survey(logs: LogManager, config: BrokerConfig, fs: FileSystem) -> Sur
         encrypts_by_default=config.get_bool("log.encryption.enable"),
         encrypted_topics=tuple(sorted(encrypted)),
         saved=saved,
+        directories=tuple(
+            Directory(each.path, each.generations, each.change_count, each.counted_in)
+            for each in directories
+        ),
     )
+
+
+def _begin_generations(directories: LogDirectories, chance: Random) -> None:
+    for each in directories:
+        if not each.is_replaced:  # a generation would hide that it is unused
+            each.begin_generation(new_generation(chance))
 
 
 def _ends_encrypted(log: Log) -> bool:
@@ -186,6 +226,7 @@ def _describe(log: Log, broker_id: int, fs: FileSystem) -> Copy:
             for epoch, start in entries[-_EPOCHS_MAX:]
         ),
         was_compacted=fs.exists(os.path.join(log.directory, BOUNDS_FILE)),
+        log_dir=os.path.dirname(log.directory),
     )
 
 

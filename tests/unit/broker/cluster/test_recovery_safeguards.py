@@ -61,14 +61,14 @@ def test_saved_rules_replace_the_backups_and_bind_an_omitted_broker():
 )
 def test_only_damaged_rules_are_not_restored(tmp_path, data, is_used):
     (tmp_path / FILE_NAME).write_bytes(data)
-    directories = [SimpleNamespace(path=str(tmp_path), generation=7)]
+    directories = [SimpleNamespace(path=str(tmp_path), change_count=7)]
     assert (read_rules(directories, FileSystem()) is not None) == is_used
 
 
 def test_the_rules_on_a_disk_that_missed_the_last_run_are_not_restored(tmp_path):
     (tmp_path / FILE_NAME).write_bytes(b"[6,1,[{},{},[]]]")
-    missed = SimpleNamespace(path=str(tmp_path), generation=6)
-    without_rules = SimpleNamespace(path=str(tmp_path / "other"), generation=7)
+    missed = SimpleNamespace(path=str(tmp_path), change_count=5)
+    without_rules = SimpleNamespace(path=str(tmp_path / "other"), change_count=7)
     assert read_rules([missed, without_rules], FileSystem()) is None
 
 
