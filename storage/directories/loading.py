@@ -86,12 +86,17 @@ async def load_all(
                 break
             loaded.log.health.on_error = partial(_store_failure, one.directory)
             results.append(LoadResult(one, loaded))
-        errors = flush_all([each.log for _, each in results if isinstance(each, LoadedLog)])
+        logs = [each.log for _, each in results if isinstance(each, LoadedLog)]
+        # These have at most dropped a leader epoch without records, which can wait for space.
+        unchanged = {each for each in logs if not each.unsynced.needs_flush_before_append}
+        errors = flush_all(logs)
         for number, (one, result) in enumerate(results):
             if isinstance(result, LoadedLog) and (failure := errors.get(result.log)):
                 if isinstance(failure, PermissionError):
                     raise failure
-                results[number] = LoadResult(one, failure)
+                may_wait = result.log in unchanged and is_transient(failure)
+                if not may_wait:
+                    results[number] = LoadResult(one, failure)
 
     timer: asyncio.TimerHandle
 

@@ -19,23 +19,25 @@
  *
  * The operator follows the manual in these points, and in no others:
  *   3. A snapshot from the broker's latest run is restored without .kavka_boot (IS_REPORTED).
- *      After ZooKeeper's fault, a start that could write nothing begins no such run.
- *   4. A disk with records from an outdated ZooKeeper returns only if a recover or rejoin has read
- *      that log and has listed no other since, or while the disk is still ahead (MAY_RETURN). A
- *      disk that two recoveries have left out, between which its broker ran on another, does not.
- *   5. No recovery reads a disk that is ahead because it ran against a copy of ZooKeeper, or one
+ *   4. No recovery reads a disk that is ahead because it ran against a copy of ZooKeeper, or one
  *      that an earlier recovery left out if the cluster has taken records since (MISLEADS).
- *   6. Only a disk with all writes of its broker runs against a copy of ZooKeeper (MAY_STRAY). The
- *      copy alone would learn of a loss, and a lower change count might not get ahead.
  *
  * Simplifications: writes are synced, high watermarks are checkpointed, a broker has one log
- * directory and one process, the topic is never recreated, and ZooKeeper's clock does not go back.
+ * directory and one process, and the topic is never recreated. No list of generations reaches its
+ * bound. A process uses one ZooKeeper, so that needs no count for each generation.
  *
  * Each of these switches selects a rule of 1.0.0:
- *   FORGETS_FINGERPRINT   A start forgets the conflicting log that it has found.
- *   FORGETS_CHOICE        A recovery ignores the stored ISR and fingerprints.
- *   KEEPS_GENERATION      A start that cannot write keeps the old generation.
- *   FORGETS_SNAPSHOT      A start that ends early forgets that .kavka_boot was missing.
+ *   FORGETS_FINGERPRINT            A start forgets the conflicting log that it has found.
+ *   FORGETS_CHOICE                 A recovery ignores the stored ISR and fingerprints.
+ *   KEEPS_GENERATION               A start that cannot write keeps the old generation.
+ *   FORGETS_SNAPSHOT               A start that ends early forgets that .kavka_boot was missing.
+ *   ORDERS_GENERATIONS             A disk with a later generation than ZooKeeper's is the latest.
+ *   ADMITS_UNKNOWN_DISKS           Only a higher change count keeps a disk out.
+ *   RECOVERY_KEEPS_GENERATION      A recovery erases the history, and marks no disk.
+ *   RECOVERY_TRUSTS_UNKNOWN_DISKS  A recovery may choose the log of an unknown disk.
+ *   REJOIN_KEEPS_ANY_LAST_LOG      A rejoin keeps the last replica's log, on whichever disk.
+ *
+ * With COPY_KEEPS_GENERATIONS, a restored disk keeps its generations.
  */
 
 #ifndef BROKERS
@@ -570,7 +572,6 @@ inline lose_disk(replacement) {
     forget_lost_records()
 }
 
-#define MAY_RETURN true
 #define IS_REPORTED (!has_started_since_snapshot)
 
 inline restore_disk() {
@@ -625,7 +626,7 @@ inline for_any_broker() {
         STEP(start())
     :: STEP(b == OWNER && disk[b].is_used && !HAS_SNAPSHOT && disk_faults < DISK_FAULTS ->
             printf("snapshot of broker %d\n", b); copy_disk(SNAPSHOT, b))
-    :: STEP(DISK_MAY_FAIL && b == OWNER && HAS_SNAPSHOT && MAY_RETURN -> restore_disk())
+    :: STEP(DISK_MAY_FAIL && b == OWNER && HAS_SNAPSHOT -> restore_disk())
     :: STEP(DISK_MAY_FAIL && disk[b].is_used ->
             printf("broker %d gets a new disk\n", b); lose_disk(NEW_DISK))
     :: MAY_STRAY ->

@@ -8,6 +8,7 @@ pytestmark = [pytest.mark.long, needs_spin]
 
 LOSS = "no_record_is_lost"
 RESTORED = "the disk of broker 0 is restored"
+COPY_ONLY = "KINDS=COPY COMMANDS=0 STARTS=1"
 
 # Each is the switches, the assertion that fails, and the events that tell this failure from others.
 FAILURES = {
@@ -30,6 +31,36 @@ FAILURES = {
         "FORGETS_SNAPSHOT KINDS=0 STARTS=1",
         LOSS,
         [f"{RESTORED}: reported=1", "ends early, after step 0"],
+    ),
+    "a first start against a copy makes a disk the latest": (
+        f"ORDERS_GENERATIONS {COPY_ONLY} RECORDS=1",
+        LOSS,
+        ["uses a copy", "ends early, after step 1"],
+    ),
+    "a restored disk claims the records of its generations": (
+        f"COPY_KEEPS_GENERATIONS {COPY_ONLY} RECORDS=1",
+        LOSS,
+        [f"{RESTORED}: reported=1", "uses a copy"],
+    ),
+    "a rejoin lets a restored disk lead": (
+        f"REJOIN_KEEPS_ANY_LAST_LOG {COPY_ONLY} RECORDS=1",
+        LOSS,
+        ["uses a copy", "rejoin of"],
+    ),
+    "a disk from a copy returns after its broker has run on another": (
+        "ADMITS_UNKNOWN_DISKS KINDS=COPY COMMANDS=0 INTERRUPTIONS=0 DISK_FAULTS=2",
+        "replicas_agree",
+        ["uses a copy", "snapshot of", "gets a new disk", RESTORED],
+    ),
+    "a recovery chooses the log of an unknown disk": (
+        "RECOVERY_TRUSTS_UNKNOWN_DISKS KINDS=COPY INTERRUPTIONS=0 COMMANDS=1",
+        LOSS,
+        [RESTORED, "uses a copy", "recover chooses"],
+    ),
+    "a snapshot passes for the full disk that a recovery has read": (
+        "RECOVERY_KEEPS_GENERATION KINDS=WIPE STARTS=1 DISK_FAULTS=2 INTERRUPTIONS=0 RECORDS=1",
+        LOSS,
+        ["snapshot of", "cannot write", "is wiped", "recover chooses", f"{RESTORED}: reported=0"],
     ),
 }
 
@@ -56,6 +87,7 @@ def test_it_fails_with_an_earlier_rule(name) -> None:
         "KINDS=WIPE DISK_FAULTS=2",
         "KINDS=RESTORE",
         "KINDS=COPY",
+        "KINDS=COPY DISK_FAULTS=2 INTERRUPTIONS=0 COMMANDS=1",
         "KINDS=COPY INTERRUPTIONS=0 RECOVERS_WITHOUT_CAUSE RECORDS=1",
         "BROKERS=3 STARTS=1 INTERRUPTIONS=0",
     ],

@@ -296,14 +296,14 @@ def test_a_start_can_end_at_any_moment(power):
     cluster = with_a_last_leader(log_dirs="/data,/more", log_flush_interval_messages="1")
     node, calls, has_finished = cluster.nodes[1], 0, False
     while not has_finished:
-        calls += 1
-        due = node.fs.calls + calls
+        began = node.fs.calls
+        due = began + calls + 1
         node.start()
         cluster.world.run(
             cluster.world.now + 20, lambda due=due: node.fs.calls >= due or node.is_ready
         )
         has_finished = node.is_ready
-        calls = node.fs.calls - due + calls  # one step makes several calls
+        calls = node.fs.calls - began  # one step can make several
         node.kill(power=power)
         assert_it_leads_at_once(cluster)
         stop(cluster, 1)
@@ -331,12 +331,22 @@ def test_harmless_changes_to_the_directories_cost_nothing(change):
     assert_it_leads_at_once(cluster)
 
 
+def test_a_broker_that_led_an_idle_partition_starts_on_a_full_disk():
+    cluster = with_a_last_leader()
+    start_on_a_full_disk(cluster, 1, copies_on_write=False)
+    assert cluster.produce(b"record", tp=OTHER) is ErrorCode.NONE
+
+
 @pytest.mark.parametrize("copies_on_write", [False, True])
 def test_a_broker_starts_on_a_full_disk_after_a_reboot(copies_on_write):
-    cluster = with_a_last_leader()
+    cluster = Cluster(**SETTINGS)
     node = cluster.nodes[1]
+    produce(cluster, 2)
+    kill(cluster, 3, 2)
+    produce(cluster, 1)  # so its leader epoch has a record
+    stop(cluster, 1)
     node._boot()
     start_on_a_full_disk(cluster, 1, copies_on_write=copies_on_write)
-    assert cluster.leads(1) and len(values(cluster, 1)) == 2
+    assert cluster.leads(1) and len(values(cluster, 1)) == 3
     is_stored = read_boot_id(node.fs, "/data") == node.fs.read_bytes(BOOT_ID)
     assert is_stored != copies_on_write
