@@ -35,7 +35,7 @@ FAILURES = {
     "a first start against a copy makes a disk the latest": (
         f"ORDERS_GENERATIONS {COPY_ONLY} RECORDS=1",
         LOSS,
-        ["uses a copy", "ends early, after step 1"],
+        ["gets a new disk", "uses a copy"],
     ),
     "a restored disk claims the records of its generations": (
         f"COPY_KEEPS_GENERATIONS {COPY_ONLY} RECORDS=1",
@@ -43,14 +43,14 @@ FAILURES = {
         [f"{RESTORED}: reported=1", "uses a copy"],
     ),
     "a rejoin lets a restored disk lead": (
-        f"REJOIN_KEEPS_ANY_LAST_LOG {COPY_ONLY} RECORDS=1",
+        f"REJOIN_KEEPS_ANY_LAST_LOG {COPY_ONLY} INTERRUPTIONS=0",
         LOSS,
         ["uses a copy", "rejoin of"],
     ),
-    "a disk from a copy returns after its broker has run on another": (
+    "a disk from a copy is admitted if its count is not ahead": (
         "ADMITS_UNKNOWN_DISKS KINDS=COPY COMMANDS=0 INTERRUPTIONS=0 DISK_FAULTS=2",
         "replicas_agree",
-        ["uses a copy", "snapshot of", "gets a new disk", RESTORED],
+        ["uses a copy", "is acknowledged", "follows the manual"],
     ),
     "a recovery chooses the log of an unknown disk": (
         "RECOVERY_TRUSTS_UNKNOWN_DISKS KINDS=COPY INTERRUPTIONS=0 COMMANDS=1",

@@ -254,6 +254,26 @@ def test_a_disk_that_a_recovery_has_left_out_is_not_admitted():
     assert_the_rival_is_set_aside(cluster)
 
 
+def test_a_recovery_does_not_choose_the_log_of_an_unknown_disk():
+    cluster = Cluster(**SETTINGS)
+    produce(cluster, 2)
+    kill_all(cluster)
+    image, backup = snapshot(cluster.nodes[3]), cluster.zookeeper.back_up()
+    start(cluster, 2, 1, 3)
+    produce(cluster, 4)
+    count_changes(cluster, 3, 40)
+    stop(cluster, 1, 2, 3)
+    cluster.nodes[3].fs = image
+    with other_zookeeper(cluster, backup):
+        for _ in range(3):  # so its log has the latest leader epoch
+            start(cluster, 3)
+            assert cluster.produce(b"rival", to=3) is ErrorCode.NONE
+            stop(cluster, 3)
+    assert "Broker 3 has a conflicting log" in recover(cluster)
+    wait_until_in_sync(cluster)
+    assert values(cluster, 3) == [b"record"] * 6
+
+
 def test_unknown_disks_keep_no_other_broker_out():
     cluster = Cluster(**SETTINGS)
     kill_all(cluster)
