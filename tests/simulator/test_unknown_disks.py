@@ -255,7 +255,7 @@ def test_a_disk_that_a_recovery_has_left_out_is_not_admitted():
 
 
 def test_a_recovery_does_not_choose_the_log_of_an_unknown_disk():
-    cluster = Cluster(**SETTINGS)
+    cluster = Cluster(**SETTINGS, log_flush_interval_messages="1")
     produce(cluster, 2)
     kill_all(cluster)
     image, backup = snapshot(cluster.nodes[3]), cluster.zookeeper.back_up()
@@ -268,7 +268,7 @@ def test_a_recovery_does_not_choose_the_log_of_an_unknown_disk():
         for _ in range(3):  # so its log has the latest leader epoch
             start(cluster, 3)
             assert cluster.produce(b"rival", to=3) is ErrorCode.NONE
-            stop(cluster, 3)
+            cluster.nodes[3].kill(power=True)
     assert "Broker 3 has a conflicting log" in recover(cluster)
     wait_until_in_sync(cluster)
     assert values(cluster, 3) == [b"record"] * 6
