@@ -143,7 +143,9 @@ def test_each_replica_keeps_what_was_acknowledged_after_a_failure(volume, tmp_pa
         (volume / "data").mkdir()
         cluster[1].data_dir.symlink_to(volume / "data")
         placed = [[1, 2, 3], [2, 3, 1]]
-        cluster.start().create("t", replica_assignment=placed, flush_messages="1")
+        # Below the minimum ISR, a new leader's high watermark can stay behind its records.
+        configs = {"flush_messages": "1", "min_insync_replicas": "1"}
+        cluster.start().create("t", replica_assignment=placed, **configs)
         writer = Writer(cluster.bootstrap, len(placed))
         writer.finish()
         with pool_exhausted(volume):
