@@ -18,6 +18,7 @@ from kavka.replication.stale_disks.unclean_start import (
 from kavka.replication.store.base import MetadataStore
 from kavka.replication.store.retrying import SessionRetryingStore
 from kavka.replication.znodes import StateNode, TopicNode
+from kavka.storage.directories.log_directories import DataLoss
 from kavka.storage.loading.losses import end_after_lost_tail
 from kavka.storage.log.epochs import UNDEFINED_EPOCH
 from kavka.storage.manager import LogManager
@@ -35,10 +36,12 @@ async def store_losses(
 
     Call this after ``leave_isrs``, and before the evidence of a loss is erased. Raises StoreError.
     """
-    # Otherwise, a log that is missing may be intact on a disk that is not mounted.
-    has_new_disk = any(each.is_replaced for each in logs.directories)
-    has_all_disks = not has_new_disk and not logs.directories.offline_reasons()
-    are_missing_logs_lost = logs.directories.lost_unsynced_writes and has_all_disks
+    directories = logs.directories
+    has_all_disks = logs.has_all_disks()
+
+    def is_gone(tp: TopicPartition) -> bool:
+        has_evidence = directories.lost_unsynced_writes or directories.loss(tp) is DataLoss.WIPED
+        return has_evidence and has_all_disks
 
     def add_loss(offset: int, log_epoch: int, state: StateNode) -> StateNode:
         loss = Loss(state.leader_epoch + 1, offset, time_ms)
@@ -51,6 +54,6 @@ async def store_losses(
         if (log := logs.get(tp)) is not None:
             end = end_after_lost_tail(log)
             changes[tp, topic_id] = partial(add_loss, end, log.leader_epochs.latest_epoch)
-        elif are_missing_logs_lost:
+        elif is_gone(tp):
             changes[tp, topic_id] = partial(add_loss, 0, UNDEFINED_EPOCH)
     await update_states(SessionRetryingStore(store), changes)

@@ -4,6 +4,10 @@ The mount point of an unmounted disk looks like a new disk, and only the other d
 the two apart. A standalone broker that used it would begin its logs again, and the disk would hide
 their records when it returns. In a cluster, the other replicas restore an empty directory.
 
+An operator *accepts* a new disk by giving its directory a ``meta.properties``. An interrupted start
+leaves that file in any new directory, but also a roster that lists it. So an accepted directory
+leaves itself out of its own roster, until a start has finished there.
+
 Everything here *blocks* briefly.
 """
 
@@ -59,6 +63,16 @@ def missing_directories(fs: FileSystem, log_dirs: Sequence[str]) -> dict[str, st
     return dict.fromkeys(empty, f"it was in use, but is empty now. {advice}")
 
 
+def accepted_directories(fs: FileSystem, log_dirs: Sequence[str]) -> set[str]:
+    """Return the log directories that were in use, and whose new disks no start has used yet."""
+    paths = [os.path.abspath(each) for each in log_dirs]
+    rosters = _rosters(fs, paths)
+    unused = {path for path in paths if _is_unused(fs, path)}
+    witnesses = {path: each for path, each in rosters.items() if path not in unused}
+    added = {path for path, each in rosters.items() if each.own in each.used}
+    return (_listed(witnesses, paths) & unused) - added
+
+
 def write_rosters(fs: FileSystem, paths: Sequence[str], online: Collection[str]) -> None:
     """Update the rosters of the ``online`` directories. A failure is only logged.
 
@@ -68,12 +82,15 @@ def write_rosters(fs: FileSystem, paths: Sequence[str], online: Collection[str])
     listed = _listed(rosters, paths)
     used = sorted(path for path in paths if path in listed or _has(fs, path, META_PROPERTIES))
     store = _store_directory(fs, paths)
-    for path in online:
-        roster = _Roster(path, store, tuple(used))
+    accepted = accepted_directories(fs, paths)
+    # Unused ones first, or a crash could leave an added directory that looks accepted.
+    for path in sorted(online, key=lambda each: not _is_unused(fs, each)):
+        names = [each for each in used if each != path] if path in accepted else used
+        roster = _Roster(path, store, tuple(names))
         is_needless = len(used) == 1 and path not in rosters
         if is_needless or roster == rosters.get(path):
             continue
-        data = _SEPARATOR.join(map(os.fsencode, (path, store, *used)))
+        data = _SEPARATOR.join(map(os.fsencode, (path, store, *names)))
         try:
             fs.atomic_write(os.path.join(path, ROSTER), data)
         except OSError as error:
@@ -103,6 +120,13 @@ def _store_directory(fs: FileSystem, paths: Sequence[str]) -> str:
 def _has(fs: FileSystem, path: str, name: str) -> bool:
     try:
         return fs.exists(os.path.join(path, name))
+    except OSError:
+        return False
+
+
+def _is_unused(fs: FileSystem, path: str) -> bool:
+    try:
+        return _has(fs, path, META_PROPERTIES) and is_unused(fs, path)
     except OSError:
         return False
 

@@ -384,7 +384,7 @@ def test_an_accepted_new_disk_reports_the_records_that_it_lacks(monkeypatch):
     node.fs.mkdir("/third")
     node.fs.atomic_write("/third/meta.properties", node.fs.read_bytes("/data/meta.properties"))
     restart(site)
-    assert site.run(application.committed("input")) == 4
+    assert site.run(application.committed("input")) == 0
     assert "input-0 from offset 0" in dict(node.process.broker.problems)[Kind.RECORDS_LOST]
 
 

@@ -419,3 +419,16 @@ def test_a_sole_replica_on_a_disk_that_is_not_mounted_lowers_nothing():
     story.nodes[4].replace_disk()
     story.start(4)
     assert story.offset() == 5
+
+
+def test_a_sole_replica_on_one_of_several_disks_that_is_not_mounted_lowers_nothing():
+    story = Story((4,))
+    story.read_unsynced()
+    node = story.nodes[4]
+    story.kill(4)
+    node.settings["log.dirs"] += ",/second"
+    story.start(4)
+    story.kill(4)
+    node.fs.rename("/data", "/elsewhere")
+    story.start(4)
+    assert story.offset() == 5

@@ -12,7 +12,7 @@ import pytest
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
 from kavka.storage.directories.meta import LogDirectoryError
-from kavka.storage.directories.roster import ROSTER
+from kavka.storage.directories.roster import ROSTER, accepted_directories
 from kavka.storage.fs import FileSystem
 from tests.support.logs import new_manager
 
@@ -196,6 +196,14 @@ def test_a_crash_between_the_writes_takes_no_directory_offline(after, successes)
     assert offline(after) == []
     unmount("b")
     assert offline(after) == ["b"]
+
+
+@pytest.mark.parametrize("successes", range(4))
+def test_a_crash_between_the_writes_accepts_no_added_directory(successes):
+    offline("a,b")
+    with pytest.raises(Crash):
+        offline("a,b,c,d", FailingRosters(Crash(), successes))
+    assert not accepted_directories(FileSystem(), ["a", "b", "c", "d"])
 
 
 def test_an_ordinary_start_writes_no_roster():
