@@ -1,4 +1,4 @@
-"""A standalone broker lowers the offsets of logs that are gone, but not of those that may return."""
+"""A standalone broker lowers the offsets of logs that are gone, not of those that may return."""
 
 import pytest
 
