@@ -2,7 +2,7 @@
 
 The schema registry uses this API to authorize access to subjects, because no regular Kafka request
 refers to a subject. Denials are audited by the registry, not by this handler. The console uses the
-API to notice that a user's credentials have changed.
+API to filter metrics, and to notice that a user's credentials have changed.
 """
 
 from hashlib import sha256
@@ -31,7 +31,7 @@ def handle(broker: "Broker", request: "Request", body: CheckAccessRequest) -> Ch
         if request.connection.principal != INTERNAL_PRINCIPAL:  # the digests stay on this host
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
         return _digests(broker, body.credentials_of)
-    if not body.names:
+    if not body.principal:
         return CheckAccessResponse(has_no_users=not has_users(broker))
     try:
         operation, resource = Operation(body.operation), Resource(body.resource_type)
@@ -41,7 +41,7 @@ def handle(broker: "Broker", request: "Request", body: CheckAccessRequest) -> Ch
         raise KafkaError(ErrorCode.INVALID_REQUEST)
     authorizer = broker.authorizer
     if authorizer is None:
-        return CheckAccessResponse(allowed=body.names)
+        return CheckAccessResponse(allowed=body.names, allows_all=True)
     if not authorizer.admits(MANAGEMENT, body.principal):
         return CheckAccessResponse()
     return CheckAccessResponse(
@@ -49,7 +49,8 @@ def handle(broker: "Broker", request: "Request", body: CheckAccessRequest) -> Ch
             name
             for name in body.names
             if authorizer.allowed(body.principal, body.host, operation, resource, name)
-        ]
+        ],
+        allows_all=authorizer.allowed_all(body.principal, body.host, operation, resource),
     )
 
 

@@ -21,6 +21,7 @@ class CheckAccessResponse(Message, key=30_013, versions=(0, 0), flexible=0):
     throttle_time_ms: int = int32()
     error_code: int = int16()
     allowed: list[str] = array(string)  # the names on which the operation is allowed
-    has_no_users: bool = boolean(tag=0)  # set only in response to a request without names
+    has_no_users: bool = boolean(tag=0)  # set only in response to a request without a principal
     scram_digests: list[str] = array(string, tag=1)
     jaas_digest: str = string(tag=2)  # an unsalted hash of the password, so never store it
+    allows_all: bool = boolean(tag=3)  # the operation is allowed whatever the name

@@ -21,7 +21,7 @@ DESCRIBES = {
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    settings = {**secured.settings([*DESCRIBES, "viewer", "writer"]), **ANYWHERE}
+    settings = {**secured.settings([*DESCRIBES, "viewer", "writer", "auditor"]), **ANYWHERE}
     settings["super.users"] += ";User:ANONYMOUS"
     with running_broker(tmp_path_factory.mktemp("visible") / "data", settings) as running:
         fill(running, "mine", 5)
@@ -125,6 +125,26 @@ def test_the_traffic_of_brokers_needs_the_cluster_or_every_topic(broker, admin, 
     admin.request("DELETE", f"{API}/topics/passing")  # the sample still has it
     assert "dms_broker_data_size{" in prometheus.get("/metrics").text
     assert prometheus.get(f"{API}/figures/group_msgs").status == 200
+
+
+def test_a_denial_hides_a_topic_at_once_from_a_user_with_the_wildcard(broker, admin):
+    user = log_in(broker, "auditor")
+    acl = {"principal": "User:auditor", "operation": "DESCRIBE"}
+    wildcards = [acl | {"resource": each, "name": "*"} for each in ("TOPIC", "GROUP")]
+    admin.send("POST", f"{API}/acls", {"acls": wildcards})
+    assert ("theirs",) in now(user, "topic_messages")
+    denial = acl | {"resource": "TOPIC", "name": "theirs", "permission": "DENY"}
+    admin.send("POST", f"{API}/acls", {"acls": [denial]})
+    assert "theirs" not in user.get(f"{API}/figures/now").text
+    assert now(user, "group_msgs") == {(): 7}
+
+
+def test_a_topic_that_is_newer_than_the_sample_has_charts_only_for_its_users(broker, admin, ann):
+    admin.request("POST", f"{API}/alarms:evaluate")
+    fill(broker, "newest", 0)
+    assert admin.get("/monitoring?of=topic&topic=newest").status == 200
+    assert ann.get("/monitoring?of=topic&topic=newest").status == 404
+    admin.request("DELETE", f"{API}/topics/newest")
 
 
 def test_alarms_of_hidden_topics_are_omitted(broker, admin):

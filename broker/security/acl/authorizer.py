@@ -7,7 +7,7 @@ cached decision costs one dictionary lookup.
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from kavka.broker.security.acl.decision import decide, decide_any
+from kavka.broker.security.acl.decision import decide, decide_all, decide_any
 from kavka.broker.security.acl.model import Operation, Resource
 from kavka.broker.security.acl.table import AclTable, bare_host
 from kavka.config.limits import ACL_DECISIONS_MAX
@@ -84,6 +84,14 @@ class Authorizer:
         if decision is None:
             decision = self._some_decisions.remember(key, self._decide_some(*key))
         return decision
+
+    def allowed_all(
+        self, principal: str, host: str, operation: Operation, resource: Resource
+    ) -> bool:
+        """Return whether ``operation`` is certainly allowed on any resource of a type."""
+        if self.acls is None or principal in self._super_users:
+            return True
+        return decide_all(self._table, principal, bare_host(host), operation, resource)
 
     def admits(self, listener: str, principal: str) -> bool:
         """Return whether ``principal`` may use the listener."""

@@ -50,6 +50,21 @@ def decide(
     return verdict
 
 
+def decide_all(
+    table: AclTable, principal: str, host: str, operation: Operation, resource: Resource
+) -> bool:
+    """Return whether the wildcard allows ``operation`` on every name, and no ACL denies one."""
+    allowing = {operation, Operation.ALL, *_IMPLY.get(operation, ())}
+    verdict = False
+    for entry, patterns in table.of_client(resource, principal, host):
+        if entry.permission is Permission.ALLOW:
+            has_wildcard = ResourcePattern(resource, WILDCARD) in patterns
+            verdict |= has_wildcard and entry.operation in allowing
+        elif entry.operation in (operation, Operation.ALL):
+            return False
+    return verdict
+
+
 def decide_any(
     table: AclTable,
     principal: str,

@@ -41,7 +41,7 @@ from kavka.management.api.models import (
 )
 from kavka.management.http.routes import Call, delete, get, patch, post
 from kavka.management.http.time_parameters import TIME_IN_MS, check_timestamp
-from kavka.management.http.visibility import visible_sample
+from kavka.management.http.visibility import visibility
 from kavka.management.metrics.sampler import Sample
 from kavka.protocol.messages.k30004_describe_rebalances import (
     DescribeRebalancesRequest,
@@ -83,7 +83,8 @@ class GroupRow(msgspec.Struct):
 @get("/groups")
 async def list_(call: Call, query: GroupQuery) -> Page[GroupRow]:
     """List the consumer groups and share groups that the user is authorized to describe."""
-    return await group_rows(call, query, await visible_sample(call))
+    allowed = await visibility(call, of_groups=True)
+    return await group_rows(call, query, allowed.filter(await call.sample()))
 
 
 async def group_rows(call: Call, query: GroupQuery, sample: Sample) -> Page[GroupRow]:

@@ -1,21 +1,32 @@
-"""Authorization in the console by roles.
+"""Authorization in the console, by roles and by the broker's ACLs.
 
 Roles protect the console's own resources: alarm rules, channels, tasks and the audit log. Requests
 that are forwarded to brokers are authorized by the brokers, and metrics by ``visibility.py``.
 """
 
+from collections.abc import Iterable
+from itertools import batched
 from typing import TYPE_CHECKING, Final, Literal
 
+from kavka.client.admin.acls import OPERATIONS, RESOURCES
 from kavka.client.admin.roles import cluster_operations, infer_role
+from kavka.client.errors import raise_on_error
 from kavka.client.registry.errors import NoRegistry
 from kavka.management.http import auditing
 from kavka.management.problems import Problem
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.messages.k30013_check_access import (
+    NAMES_MAX,
+    CheckAccessRequest,
+    CheckAccessResponse,
+)
 from kavka.runtime.texts import tr
 
 if TYPE_CHECKING:
     from kavka.client.registry.client import RegistryClient
+    from kavka.management.forwarding import ConsoleUser
     from kavka.management.http.routes import Call
+    from kavka.management.http.state import AppState
 
 
 Role = Literal["viewer", "operator", "admin"]
@@ -43,6 +54,36 @@ async def require_role(call: "Call", role: Role) -> None:
         code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
         auditing.log_denied(code)
         raise Problem(403, code.name, tr("This requires the %(role)s role", role=role))
+
+
+async def allowed_names(
+    app: "AppState", user: "ConsoleUser", operation: str, resource: str, names: Iterable[str]
+) -> set[str]:
+    """Return the names on which the broker's ACLs allow an operation. No denial is audited."""
+    allowed: set[str] = set()
+    for some in batched(names, NAMES_MAX, strict=False):
+        allowed.update((await _check(app, user, operation, resource, list(some))).allowed)
+    return allowed
+
+
+async def allows_all(app: "AppState", user: "ConsoleUser", operation: str, resource: str) -> bool:
+    """Return whether the broker's ACLs certainly allow an operation, whatever the name."""
+    return (await _check(app, user, operation, resource, [])).allows_all
+
+
+async def _check(
+    app: "AppState", user: "ConsoleUser", operation: str, resource: str, names: list[str]
+) -> CheckAccessResponse:
+    request = CheckAccessRequest(
+        principal=user.principal,
+        host=user.address,
+        resource_type=RESOURCES.index(resource),
+        operation=OPERATIONS.index(operation),
+        names=names,
+    )
+    response = await app.brokers.send(request, CheckAccessResponse)
+    raise_on_error(response.error_code)
+    return response
 
 
 async def registry_for(call: "Call", role: Role | None) -> "RegistryClient":

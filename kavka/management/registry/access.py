@@ -9,21 +9,17 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit_console_user
-from kavka.client.admin.acls import CLUSTER, OPERATIONS, RESOURCES
-from kavka.client.errors import raise_on_error
+from kavka.client.admin.acls import CLUSTER
 from kavka.config.listeners import MANAGEMENT, SCHEMA_REGISTRY_SETTING
 from kavka.management.forwarding import ANONYMOUS, ConsoleUser
 from kavka.management.http import logins
 from kavka.management.http.local_access import is_local_user
+from kavka.management.http.permissions import allowed_names
 from kavka.management.http.routes import address_of
 from kavka.management.problems import Problem
 from kavka.management.registry.calls import Caller, Operation
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.messages.k30013_check_access import (
-    NAMES_MAX,
-    CheckAccessRequest,
-    CheckAccessResponse,
-)
+from kavka.protocol.messages.k30013_check_access import CheckAccessRequest, CheckAccessResponse
 from kavka.runtime.addresses import is_loopback, split_address
 
 if TYPE_CHECKING:
@@ -48,30 +44,14 @@ class BrokerUser(Caller):
 
     async def allowed_topics(self, operation: Operation, topics: Iterable[str]) -> set[str]:
         names = [each for each in topics if len(each) <= _NAME_CHARACTERS_MAX]
-        allowed: set[str] = set()
-        for start in range(0, len(names), NAMES_MAX):
-            allowed.update(
-                await self._allowed("TOPIC", operation, names[start : start + NAMES_MAX])
-            )
-        return allowed
+        return await allowed_names(self._app, self._user, operation, "TOPIC", names)
 
     async def may_configure_cluster(self) -> bool:
-        return bool(await self._allowed("CLUSTER", "ALTER_CONFIGS", [CLUSTER]))
+        allowed = await allowed_names(self._app, self._user, "ALTER_CONFIGS", "CLUSTER", [CLUSTER])
+        return bool(allowed)
 
     def audit(self, action: str, resource: str, code: ErrorCode) -> None:
         audit_console_user(self._user.name, self._user.address, action, resource, code)
-
-    async def _allowed(self, resource: str, operation: str, names: list[str]) -> list[str]:
-        request = CheckAccessRequest(
-            principal=self._user.principal,
-            host=self._user.address,
-            resource_type=RESOURCES.index(resource),
-            operation=OPERATIONS.index(operation),
-            names=names,
-        )
-        response = await self._app.brokers.send(request, CheckAccessResponse)
-        raise_on_error(response.error_code)
-        return response.allowed
 
 
 class Authenticator:

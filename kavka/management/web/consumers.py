@@ -99,7 +99,7 @@ async def _chosen_group(call: Call, text: str) -> str:
 
 
 async def _render_list(call: Call, query: GroupQuery, error: str = "") -> Response:
-    allowed = await visibility(call)
+    allowed = await visibility(call, of_groups=True)
     sample = allowed.filter(await call.sample())
     found = await group_rows(call, query, sample)
     names = [each.name for each in found.items]

@@ -53,23 +53,23 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
     """Show all charts of the selected resource."""
     if query.of not in TABS or query.range not in RANGES:
         raise Problem(404, "RESOURCE_NOT_FOUND", tr("Unknown chart type or time range"))
-    sample = await call.sample()
-    allowed = await visibility(call)
-    resources = _resources(allowed, query.of, sample.reading)
+    reading = (await call.sample()).reading
+    is_of_one = query.of in ("topic", "group")  # only brokers can be overlaid
+    allowed = await visibility(call, with_unsampled=is_of_one)
+    resources = _resources(allowed, query.of, reading)
     chosen = "" if query.of == "instance" else getattr(query, query.of)
-    if query.of in ("topic", "group"):
+    if is_of_one:
         chosen = chosen or next(iter(resources), "")
-    if query.of in ("topic", "group") and chosen and not allowed.describes({query.of: chosen}):
+    if is_of_one and chosen and not allowed.describes({query.of: chosen}):
         raise Problem(
             404, "RESOURCE_NOT_FOUND", tr("No charts are available for %(name)s", name=chosen)
         )
-    keys: list[Key] = [(chosen,)] if chosen else [(each,) for each in resources]
+    keys = _keys(query.of, chosen, resources)
     reader = _Reader(call, query)
     charts: list[tuple[str | None, Chart]] = []  # each with its metric name, for alarm rules
-    if query.of == "instance":
-        keys = [()]
-    if query.of == "instance" and not allowed.hides_traffic:
-        brokers = _resources(allowed, "broker", sample.reading)
+    shows_totals = query.of == "instance" and not allowed.hides_traffic
+    if shows_totals:
+        brokers = _resources(allowed, "broker", reading)
         charts = [(None, await reader.total(METRICS[name], brokers)) for name in _TOTALS]
     if keys:
         metrics = [e for e in metrics_of(TABS[query.of]) if allowed.allows(e.name, keys[0])]
@@ -85,6 +85,13 @@ async def monitoring(call: Call, query: ChartQuery) -> Response:
         step=reader.step,
         ranges=RANGES,
     )
+
+
+def _keys(tab: str, chosen: str, resources: list[str]) -> list[Key]:
+    """Return the keys of the series that each chart overlays."""
+    if tab == "instance":
+        return [()]
+    return [(chosen,)] if chosen else [(each,) for each in resources]
 
 
 def _resources(allowed: Visibility, tab: str, reading: Reading) -> list[str]:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kavka.broker.security.acl.decision import decide, decide_any
+from kavka.broker.security.acl.decision import decide, decide_all, decide_any
 from kavka.broker.security.acl.model import (
     WILDCARD,
     WILDCARD_PRINCIPAL,
@@ -138,6 +138,22 @@ def test_decide_any_allows_when_some_topic_name_is_allowed(
             pattern == ResourcePattern(TOPIC, WILDCARD) and entry.permission is ALLOW
             for pattern, entry in acls
         )
+
+
+@pytest.mark.parametrize("permission", [ALLOW, DENY])
+@pytest.mark.parametrize(
+    "operation", [Operation.DESCRIBE, Operation.READ, Operation.CREATE, Operation.ALL]
+)
+@pytest.mark.parametrize("pattern", [(WILDCARD, LITERAL), (WILDCARD, PREFIXED), ("a", LITERAL)])
+@pytest.mark.parametrize("has_wildcard", [False, True])
+def test_decide_all_allows_when_every_name_is_allowed(permission, operation, pattern, has_wildcard):
+    entry = AclEntry(WILDCARD_PRINCIPAL, WILDCARD, operation, permission)
+    acls = {AclBinding(ResourcePattern(TOPIC, *pattern), entry)}
+    if has_wildcard:
+        own = AclEntry(PRINCIPALS[0], WILDCARD, Operation.DESCRIBE, ALLOW)
+        acls.add(AclBinding(ResourcePattern(TOPIC, WILDCARD), own))
+    query = table_of(acls), PRINCIPALS[0], HOSTS[0], Operation.DESCRIBE, TOPIC
+    assert decide_all(*query) == all(decide(*query, name) for name in ("a", "*a", "other"))
 
 
 @settings(deadline=None, max_examples=scaled(200))
