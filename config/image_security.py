@@ -24,6 +24,8 @@ _PROTOCOL_SETTINGS: Final = (LISTENERS, _PROTOCOLS, _BROKERS_PROTOCOL, _BROKERS_
 _AUTHORIZER: Final = "authorizer.class.name"
 _CLIENT_AUTH: Final = "ssl.client.auth"
 _ALLOW_EVERYONE: Final = "allow.everyone.if.no.acl.found"
+_SUPER_USERS: Final = "super.users"
+_ACCESS_DEFAULTS: Final = {_ALLOW_EVERYONE: "false", _SUPER_USERS: ""}
 _ZOOKEEPER_TLS: Final = "zookeeper.ssl.client.enable"
 
 # The values of each switch, from the most open to the most closed.
@@ -66,6 +68,8 @@ class Unapplied(NamedTuple):
     """The other settings of the same source, such as the protocols of its listeners."""
     has_values: bool = True
     """False if only the names count, because the values are unknown or have no counterpart."""
+    is_overridden: bool = False
+    """Whether the settings were read, and lost to a variable that Kafka's image may ignore."""
 
 
 def opaque(name: str, reason: str) -> Unapplied:
@@ -87,7 +91,23 @@ def overridden(settings: Sequence[Setting], winners: Iterable[Setting]) -> Itera
         loser = by_key.get(key) or by_key.get(base_name(key) or key)
         if loser is not None and loser.value.strip() != winner.value.strip():
             reason = f"It is overridden by {winner.origin}. Remove one of the two"
-            yield Unapplied([loser], reason, context=settings)
+            yield Unapplied([loser], reason, context=settings, is_overridden=True)
+
+
+def overridden_defaults(
+    settings: Sequence[Setting], winners: Iterable[Setting]
+) -> Iterator[Unapplied]:
+    """Yield the defaults on which an authorizer in ``settings`` relies, and ``winners`` replace."""
+    by_key = {each.key: each for each in settings}
+    authorizer = by_key.get(_AUTHORIZER)
+    if authorizer is None or not authorizer.value.strip():
+        return
+    for key, winner in {each.key: each for each in winners}.items():
+        if key in _ACCESS_DEFAULTS and key not in by_key:
+            origin = f"its default for the authorizer in {authorizer.origin}"
+            reason = f"It is overridden by {winner.origin}. Move that into the file, or remove it"
+            default = Setting(key, _ACCESS_DEFAULTS[key], origin)
+            yield Unapplied([default], reason, is_overridden=True)
 
 
 def require(config: BrokerConfig, unapplied: Iterable[Unapplied], own: Collection[str]) -> None:
@@ -108,9 +128,19 @@ def _problem(config: BrokerConfig, unapplied: Unapplied, own: Collection[str]) -
         return unapplied.reason if used else None
     values = {each.key: each.value.strip() for each in unapplied.context}
     values |= {key: each.value.strip() for key, each in by_key.items()}
-    missing = [by_key[key] for key in used if key not in own and not _is_met(config, key, values)]
+
+    def is_met(key: str) -> bool:
+        if key == _SUPER_USERS and unapplied.is_overridden:
+            return _principals(config.get_optional_str(key)) <= _principals(values[key])
+        return _is_met(config, key, values)
+
+    missing = [by_key[key] for key in used if key not in own and not is_met(key)]
     names = ", ".join(f"{each.name} ({each.origin})" for each in missing)
     return f"{names}: {unapplied.reason}" if missing else None
+
+
+def _principals(text: str | None) -> set[str]:
+    return {each.strip() for each in (text or "").split(";")} - {""}
 
 
 def _intended(setting: Setting) -> str:
@@ -132,7 +162,7 @@ def _is_used(config: BrokerConfig, key: str) -> bool:
         return is_for_security and config.why_unused(key) is None
     if name in _ALWAYS_USED:
         return True
-    if name in (_ALLOW_EVERYONE, "super.users"):
+    if name in (_ALLOW_EVERYONE, _SUPER_USERS):
         return bool(config.get_str(_AUTHORIZER))
     if name in _USED_IN_A_CLUSTER:
         return not config.embedded

@@ -118,7 +118,14 @@ def _read_as_image(
     given: str | None, environment: Mapping[str, str], own: Sequence[Setting], *, is_for_start: bool
 ) -> tuple[LoadedConfig, ContainerFile]:
     """Build a configuration with the variables and the files of Kafka's images."""
-    from kavka.config import file_adoption, image_files, image_security, image_variables, images
+    from kavka.config import (
+        file_adoption,
+        image_files,
+        image_retention,
+        image_security,
+        image_variables,
+        images,
+    )
 
     environment, unreadable = images.with_secrets(environment)
     warnings = [f"WARNING: {each} is NOT applied: {why}" for each, why in unreadable.items()]
@@ -143,16 +150,20 @@ def _read_as_image(
     settings = [*sources.weaker, *from_file, *sources.stronger]
     loaded = _assemble(settings, image, environment, has_file=path is not None)
     if is_for_start and image.is_broker:
+        unread = list(image_files.unapplied(environment, path))
         unapplied = [
             *image_security.misspelled(settings),
-            *image_files.unapplied(environment, path),
+            *unread,
             *image_variables.unapplied(loaded.config, environment, image.settings, unreadable),
         ]
         may_win_in_kafka = path in (given, images.BITNAMI_FILE, image_files.APPENDED_FILE)
         wins_here = found is not None and found.overrides_variables
         if may_win_in_kafka and not wins_here:
             unapplied += image_security.overridden(from_file, image.settings)
+        if path == images.BITNAMI_FILE:
+            unapplied += image_security.overridden_defaults(from_file, image.settings)
         image_security.require(loaded.config, unapplied, {each.key for each in own})
+        image_retention.require(loaded.config, unread, {e.key for e in (*image.settings, *own)})
     warnings += image_files.unread_settings(environment, path)
     warnings += image_files.unsupported(environment)
     loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))

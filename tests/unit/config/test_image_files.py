@@ -92,8 +92,9 @@ def test_whatever_is_not_read_or_run_is_named(container):
     for name in ("shared.properties", *names):
         (container.root / name).touch()
     variables = {"CUSTOM_INIT_SCRIPT": "true", "JMX_PORT": "1", "LOG4J_LOGGER_KAFKA": "WARN"}
-    config = container.start(FOREVER, KAFKA_MOUNTED_CONF_DIR=f"{container.root}/other", **variables)
-    assert config.retention_ms != -1
+    other = f"{container.root}/other"
+    config = container.start("num.partitions=5", KAFKA_MOUNTED_CONF_DIR=other, **variables)
+    assert config.get_int("num.partitions") != 5
     assert f"Reading the settings in {container.root}/shared.properties" in container.log
     assert f"WARNING: {container.base} is NOT read" in container.log
     assert [name for name in (*names, *variables) if name not in container.log] == []

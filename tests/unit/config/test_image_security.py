@@ -184,6 +184,44 @@ def test_a_variable_can_still_complete_bitnamis_file(container):
     assert config.value("ssl.key.password") == "real"
 
 
+ADMINS = "super.users=User:a;User:b"
+
+
+@pytest.mark.parametrize(
+    ("lines", "variables"),
+    [
+        ([ADMINS], {"KAFKA_CFG_SUPER_USERS": "User:a;User:ANONYMOUS"}),
+        (["super.users="], {"KAFKA_SUPER_USERS": "User:ANONYMOUS"}),
+        ([], {"KAFKA_CFG_SUPER_USERS": "User:ANONYMOUS"}),
+        ([], {"KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}),
+    ],
+)
+def test_a_variable_admits_nobody_whom_bitnamis_file_bars(container, lines, variables):
+    with refused(container.bitnami, *variables):
+        container.start(AUTHORIZER, *lines, file=container.bitnami, **variables)
+    container.bitnami.unlink()
+    container.start(AUTHORIZER, *lines, file=container.shared, **variables)  # as in Apache's image
+
+
+@pytest.mark.parametrize(
+    ("lines", "variables"),
+    [
+        ([AUTHORIZER, ADMINS], {"KAFKA_CFG_SUPER_USERS": "User:b; User:a;"}),
+        ([AUTHORIZER, ADMINS], {"KAFKA_CFG_SUPER_USERS": "User:a"}),
+        ([AUTHORIZER, ADMINS], {"KAVKA_CFG_SUPER_USERS": "User:c", "KAFKA_SUPER_USERS": "User:c"}),
+        ([AUTHORIZER], {"KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "false"}),
+        ([ADMINS], {"KAFKA_CFG_SUPER_USERS": "User:c"}),
+        (["num.partitions=2"], {**ACLS, "KAFKA_CFG_SUPER_USERS": "User:c"}),
+    ],
+)
+def test_a_variable_that_admits_nobody_else_starts(container, lines, variables):
+    container.start(*lines, file=container.bitnami, **variables)
+
+
+def test_a_variable_replaces_the_super_users_of_a_file_that_is_not_read(container):
+    container.start(ADMINS, file=container.unread, **ACLS, KAFKA_SUPER_USERS="User:c")
+
+
 # The last variable of each case asks for the protection.
 UNAPPLIED_VARIABLES = [
     {**TLS, "KAFKA_SSL_CLIENT_AUHT": "required"},
