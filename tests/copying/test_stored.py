@@ -430,6 +430,20 @@ def test_an_incomplete_alarm_rule_is_refused(site):
     assert [each.outcome for each in results] == [Outcome.REFUSED] * 2 + [Outcome.STORED]
 
 
+def test_a_verification_says_that_it_has_not_compared_the_users(site, backup, key):
+    old, new = site(), site()
+    old("topics --create --topic orders")
+    old.set_user("alice")
+    old.back_up(backup, *key)
+    new.restore(backup)  # without the key, so without alice
+    old.set_user("bob")
+    for verify in (old.back_up, new.restore):
+        output = verify(backup, "--verify")
+        assert "Not compared:\n  Broker settings, group configs, users" in output
+        assert "No differences." not in output
+        assert verify(backup, "--verify", "--topic", "orders").endswith("No differences.\n")
+
+
 def test_thread_counts_come_back_however_far_they_are_from_the_targets(site, backup):
     old, new = site(), site()
     for io, background in ((16, 5), (32, 2), (40, 1)):

@@ -29,7 +29,7 @@ from kavka.client.copy.model import (
 from kavka.client.copy.options import Options
 from kavka.client.copy.partition import Pair
 from kavka.client.copy.store import file_name
-from kavka.client.copy.stored import SUBJECT
+from kavka.client.copy.stored import DESCRIPTION, SUBJECT
 from kavka.client.copy.stored_access import is_denial
 from kavka.protocol.errors import KafkaError
 from kavka.protocol.topics import TopicPartition
@@ -77,7 +77,9 @@ class BackupRun(Copier):
         await super()._pass()
         for error in self._unmatched:
             self._fail("Selection", error)
-        if self._options.mode != "verify":
+        if self._wants_stored() and self._options.mode == "verify":
+            self.report.not_compared.append(DESCRIPTION)
+        elif self._wants_stored():
             with self._isolated(SUBJECT):
                 await self._take_stored()
         if self._options.mode == "copy":
@@ -299,11 +301,13 @@ class BackupRun(Copier):
 
     # -- the snapshot -----------------------------------------------------------------------
 
+    def _wants_stored(self) -> bool:
+        options = self._options
+        return not options.topic_patterns or bool(options.with_access) or options.cipher is not None
+
     async def _take_stored(self) -> None:
         """Give the snapshot what users have stored. It keeps the earlier items if that fails."""
         options, source, snapshot = self._options, self._source, self._backup.snapshot
-        if options.topic_patterns and not options.with_access and options.cipher is None:
-            return
         if isinstance(source, BackupSide):
             snapshot.stored = source.snapshot.stored
         elif isinstance(source, ClusterSide) and self._takes_snapshot:  # not in each pass

@@ -22,6 +22,7 @@ class Report(msgspec.Struct):
     stored: dict[str, int] = {}  # the numbers of settings, users, tokens and so on
     lag: int = 0  # of all topics when the pass began
     not_copied: list[str] = []  # normal events, each with what to do about it
+    not_compared: list[str] = []  # what a copy would write, and --verify leaves out
     lost: list[str] = []  # what the target should have and lacks; only --allow-loss accepts it
     errors: list[str] = []  # refusals, failures and differences
     warnings: list[str] = []

@@ -61,6 +61,8 @@ class RestoreRun(Copier):
             self._lineage = lineage
         await super()._pass()
         if self._options.mode == "verify":
+            if self._selects_all() and self._backup.snapshot.stored.items:
+                self.report.not_compared.append(stored.DESCRIPTION)
             return
         if not self._is_whole():
             self._note_partial()

@@ -17,6 +17,7 @@ from kavka.protocol.messages import k30018_read_stored_data as kinds
 
 KEY_OPTION: Final = "--secrets-key"
 SUBJECT: Final = "Settings and users"  # of errors, which snapshots store
+DESCRIPTION: Final = "Broker settings, group configs, users, tokens and the console's entries."
 
 _LABELS: Final = {
     kinds.BROKERS: "broker settings",
