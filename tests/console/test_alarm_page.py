@@ -3,7 +3,10 @@
 import re
 
 from tests.console.brokers import fill
-from tests.support.broker_process import wait_for
+from tests.console.conftest import ANYWHERE
+from tests.support.broker_process import running_broker, wait_for
+from tests.support.browser import Browser
+from tests.support.cli import kavka
 from tests.support.console_pages import cells, submit
 from tests.support.receivers import running_hook
 
@@ -64,3 +67,11 @@ def test_a_channel_shows_its_days_and_its_last_result(browser) -> None:
                 assert words in row()
         finally:
             browser.request("DELETE", f"{API}/channels/weekend")
+
+
+def test_doctor_says_that_it_has_not_checked_the_channels(tmp_path):
+    caveat = "checks passed; only the console checks its alarm channels\n"
+    with running_broker(tmp_path / "data", ANYWHERE) as broker:
+        assert "checks passed\n" in kavka(broker, "doctor").stdout  # the console starts on demand
+        assert Browser(broker.console).get("/api/v1/channels").status == 200
+        wait_for("the caveat", lambda: caveat in kavka(broker, "doctor").stdout)

@@ -224,7 +224,10 @@ def health_findings(facts: Facts, unreached: Collection[int] = ()) -> Iterator[F
     by_name = health.checks.by_name()
     checks = [each for name, each in by_name.items() if name not in _EXTENDED]
     if all(each.state == "ok" for each in checks):
-        yield Finding("health", "cluster", True, f"all {len(by_name)} checks passed")
+        detail = f"all {len(by_name)} checks passed"
+        if any(each is not None and each.has_console for each in facts.reports.values()):
+            detail += "; only the console checks its alarm channels"
+        yield Finding("health", "cluster", True, detail)
     for each in checks:
         if each.is_problem:
             yield Finding("health", each.title, False, _detail_of(each), each.advice)
