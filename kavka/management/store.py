@@ -23,23 +23,35 @@ from kavka.protocol.messages.k30003_write_management_data import (
     WriteManagementDataRequest,
     WriteManagementDataResponse,
 )
+from kavka.runtime.loggers import get_logger
 from kavka.runtime.texts import plain, tr
 
 if TYPE_CHECKING:
     from kavka.client.connection import RequestSender
 
+log = get_logger("kavka.management")
+
 
 class Store[T: msgspec.Struct]:
     """Key-value store for one kind of value. Methods raise KafkaError and BrokerUnavailable."""
 
-    def __init__(self, brokers: "RequestSender", kind: str, value_type: type[T]) -> None:
+    def __init__(
+        self,
+        brokers: "RequestSender",
+        kind: str,
+        value_type: type[T],
+        *,
+        skips_invalid: bool = False,
+    ) -> None:
         """Create the store. ``kind`` names the collection of values, such as ``alarm-rules``.
 
-        The name may contain only lowercase letters and hyphens.
+        The name may contain only lowercase letters and hyphens. With ``skips_invalid``, an entry
+        that is no ``value_type`` counts as missing, so that the others stay readable.
         """
         self._brokers = brokers
         self._kind = kind
         self._type = value_type
+        self._skips_invalid = skips_invalid
         self.is_writable = True
         """False if the last read found that ZooKeeper is not responding."""
         self.cached_ms = 0
@@ -83,10 +95,17 @@ class Store[T: msgspec.Struct]:
         )
         self.cached_ms = response.cached_ms
         _raise_on_error(response.error_code)
-        return {
-            each.name: (msgspec.json.decode(each.data, type=self._type), each.version)
-            for each in response.entries
-        }
+        entries = {}
+        for each in response.entries:
+            try:
+                entries[each.name] = msgspec.json.decode(each.data, type=self._type), each.version
+            except msgspec.DecodeError as error:
+                if not self._skips_invalid:
+                    raise
+                log.warning(
+                    "Ignoring an invalid entry: %s kind=%s name=%s", error, self._kind, each.name
+                )
+        return entries
 
     async def _write(self, name: str, data: bytes | None, version: int) -> None:
         request = WriteManagementDataRequest(kind=self._kind, name=name, data=data, version=version)

@@ -79,9 +79,9 @@ class AlarmMonitor:
 
     def __init__(self, brokers: "AnyBroker", cluster_id: str, command: str) -> None:
         """Create the monitor. ``command`` is the program that command channels run."""
-        self.rule_store = Store(brokers, "alarm-rules", Rule)
+        self.rule_store = Store(brokers, "alarm-rules", Rule, skips_invalid=True)
         """Custom rules and modified built-in rules."""
-        self.channels = Store(brokers, "channels", Channel)
+        self.channels = Store(brokers, "channels", Channel, skips_invalid=True)
         self.heartbeats = Store(brokers, "heartbeat", heartbeat.Heartbeat)
         self.problems = ConsoleProblems(brokers)
         self._stops = Store(brokers, "planned-stops", PlannedStop)
