@@ -2,6 +2,7 @@
 
 import math
 import time
+from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Final
 
@@ -114,24 +115,28 @@ async def find_losses(cluster: ClusterClient, ms: int) -> list[Loss]:
         (each.name for each in topics),
         only=["retention.ms", "cleanup.policy"],
     )
-    counts: dict[str, int | None] = {}
+    uncountable: set[str] = set()
     tps = []
     for topic in topics:
         settings = described[topic.name]
         if isinstance(settings, KafkaError):
-            if settings.code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-                counts[topic.name] = None
+            was_deleted = settings.code is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+            if not was_deleted:
+                uncountable.add(topic.name)
         elif _expires_by_default(settings):
-            is_online = all(each.leader is not None for each in topic.partitions)
-            counts[topic.name] = 0 if is_online else None
-            tps += [TopicPartition(topic.name, e.index) for e in topic.partitions if is_online]
+            if all(each.leader is not None for each in topic.partitions):
+                tps += [TopicPartition(topic.name, each.index) for each in topic.partitions]
+            else:
+                uncountable.add(topic.name)
     cutoff = max(int(time.time() * 1000) - ms, 0)
+    counts: Counter[str] = Counter()
     for tp, old in (await records_before(cluster, tps, cutoff)).items():
-        count = counts[tp.topic]
-        counts[tp.topic] = (
-            None if count is None or isinstance(old, KafkaError) else count + len(old)
-        )
-    return [Loss(name, count) for name, count in sorted(counts.items()) if count != 0]
+        if isinstance(old, KafkaError):
+            uncountable.add(tp.topic)
+        elif old:
+            counts[tp.topic] += len(old)
+    names = sorted(uncountable.union(counts))
+    return [Loss(name, None if name in uncountable else counts[name]) for name in names]
 
 
 def _expires_by_default(settings: list[Setting]) -> bool:

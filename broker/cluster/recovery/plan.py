@@ -184,12 +184,15 @@ def _brokers_of(topic: TopicNode) -> set[int]:
 def _current_id(copies: Sequence[Copy], old: StoredTopic | None, cluster: _Cluster) -> bytes | None:
     """Return the id of the latest topic with this name, or None if no log has an id."""
     named = [copy for copy in copies if copy.topic_id != _NO_ID]
+    if not named:
+        return None
     usable = [each for each in named if each not in cluster.rejected] or named
     confirmed_id = _confirmed_id(usable, old) if old and cluster.counts_changes else None
-    ahead = [each for each in usable if each.broker_id in cluster.ahead]
+    ahead_of_zookeeper = [each for each in usable if each.broker_id in cluster.ahead]
     confirmed = [each for each in usable if each.topic_id == confirmed_id]
-    newest = max(ahead or confirmed or usable, key=lambda each: each.created_ms, default=None)
-    return None if newest is None else znodes.decode_uuid(newest.topic_id)
+    most_credible = ahead_of_zookeeper or confirmed or usable
+    newest = max(most_credible, key=lambda each: each.created_ms)
+    return znodes.decode_uuid(newest.topic_id)
 
 
 def _confirmed_id(copies: Iterable[Copy], old: StoredTopic) -> str | None:

@@ -117,7 +117,7 @@ class Rebalances:
             # Consumers with a manual assignment and admin clients fetch offsets too.
             if request.api != "OffsetFetch" and len(group.readers) < SUBJECTS_MAX:
                 group.readers.add((request.client_id, topic))
-            epoch, now = getattr(request.body, "member_epoch", 1), real_monotonic()
+            epoch = getattr(request.body, "member_epoch", 1)
             is_leaving = request.api == "LeaveGroup" or epoch < 0
             self._follow_membership(request, name, is_leaving)
             if is_leaving:
@@ -126,11 +126,7 @@ class Rebalances:
                 self._await_restart(name, group)
             elif request.api in ("SyncGroup", "OffsetFetch"):
                 if group.event is None:
-                    awaits_assignment = group.holdback is not None and request.api == "SyncGroup"
-                    end = now + NOTICE_SECONDS if awaits_assignment else now
-                    group.paused_until = min(group.paused_until, end)
-                    if now < group.busy_until:
-                        group.busy_until = now + _RESUME_SECONDS
+                    _resume_after_rebalance(group, request.api)
             elif group.event is not None and epoch > 0:
                 self._fire_at_heartbeat(group.event, request, name)
             elif group.guest is not None and group.guest.coordinator is not request.broker:
@@ -274,3 +270,13 @@ def _end_long_polls(broker: "Broker") -> None:
         if isinstance(operation, DelayedFetch) and operation.parked:
             broker.purgatory.leave(operation)
             operation.expire()
+
+
+def _resume_after_rebalance(group: Group, api: str) -> None:
+    """End the pause of a group that has rejoined, and give it time for its first records."""
+    now = real_monotonic()
+    awaits_assignment = group.holdback is not None and api == "SyncGroup"
+    end = now + NOTICE_SECONDS if awaits_assignment else now
+    group.paused_until = min(group.paused_until, end)
+    if now < group.busy_until:
+        group.busy_until = now + _RESUME_SECONDS

@@ -60,12 +60,7 @@ class Reserve:
         event = self._event
         if event is None or len(self._held_until) >= SUBJECTS_MAX:
             return False
-        consumers = self._reach.consumers(request.client_id, targets)
-        fresh = [each for each in consumers if each not in self._held_until]
-        if event in AT_COMMIT:
-            due = [each for each in fresh if self._commits_next(event, each)]
-        else:
-            due = [each for each in fresh if self._is_due_for_outage(event, each)]
+        due = self._due(event, self._reach.consumers(request.client_id, targets))
         may_lose_position = event not in _KEEP_POSITION
         if may_lose_position and self._starting_points.would_skip(request.client_id, targets):
             for name in due:
@@ -74,6 +69,11 @@ class Reserve:
         for name in due:
             self._begin_wait(event, name)
         return bool(due)
+
+    def _due(self, event: Event, consumers: Iterable[str]) -> list[str]:
+        """Return the consumers whose event comes next, and that have not waited yet."""
+        is_due = self._commits_next if event in AT_COMMIT else self._is_due_for_outage
+        return [each for each in consumers if each not in self._held_until and is_due(event, each)]
 
     def withholds(self, request: ClientRequest, target: Target) -> bool:
         """Return whether the records that a fetch has found in a partition must wait."""

@@ -94,16 +94,21 @@ def judge(
         return None  # the right reaction to a write that has failed for good
 
     errors = [leaf for each in errors for leaf in _leaves(each)]
-    seen = outcome.consequences
     # Subtests, threads and fixtures fail separately. A mild failure must not hide a serious one.
     crashes = list(filter(_is_crash, errors))
     is_early = repeats_early(next(iter(outcome.events), None), is_aimed)
     judged = [(_kind(each, outcome, surplus_places, is_early), each) for each in crashes or errors]
     kind, error = min(judged, key=lambda each: KINDS.index(each[0]))
+    return _describe(kind, error, _likely_cause(kind, outcome), logged)
+
+
+def _likely_cause(kind: str, outcome: ChaosOutcome) -> str:
+    """Return the event's consequence that best explains a failure, on one line."""
+    seen = outcome.consequences
     # Many events cause duplicates, which seldom explain a crash or a hang.
     relevant = (LOST, CLIENT_BUG) if kind in (CRASH, HANG) else KINDS
     cause = next((seen[each] for each in relevant if each in seen), "")
-    return _describe(kind, error, " ".join(cause.split()), logged)
+    return " ".join(cause.split())
 
 
 def _describe(kind: str, error: BaseException, cause: str, logged: Sequence[str]) -> Verdict:

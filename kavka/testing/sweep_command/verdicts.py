@@ -29,7 +29,11 @@ def judge(result: Result, limit: float, only_asks: bool = False) -> dict[str, Ve
         return {WHOLE_COMMAND: Verdict(HANG, symptom, "", _cause(result, HANG))}
     if any(each.lost or each.unacknowledged for each in result.outcomes):
         return {}  # the right reaction to a write that has failed for good
+    return _failures_in_output(result)
 
+
+def _failures_in_output(result: Result) -> dict[str, Verdict]:
+    """Return a verdict on each test that the output names as failed, or on the whole command."""
     text = output.read(result.output)
     named = output.failed_tests(text)
     messages = (output.command_failures(text) | named) or {WHOLE_COMMAND: ""}
