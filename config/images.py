@@ -248,6 +248,16 @@ def read(environment: Mapping[str, str]) -> ImageEnvironment:
     )
 
 
+def with_kafkas_retention(image: ImageEnvironment) -> ImageEnvironment:
+    """Add the default retention on which a settings file for one of Kafka's images relies.
+
+    Kavka's shorter one would delete records that the replaced broker had kept.
+    """
+    name = "log.retention.hours"
+    retention = Setting(name, _KAFKA_DEFAULTS[name], "default of Kafka's image")
+    return image._replace(defaults=(*image.defaults, retention))
+
+
 def mounted_file() -> str | None:
     """Return the first of ``MOUNTED_FILES`` that exists. Raises ConfigError."""
     return next(filter(has_file, MOUNTED_FILES), None)

@@ -134,6 +134,8 @@ def _read_as_image(
     if path is None and image.is_broker:
         path = images.mounted_file()
         found = image_files.find(environment) if path is None else None
+        if path is not None or found is not None:
+            image = images.with_kafkas_retention(image)
     sources = file_adoption.Sources([], [*image.settings, *own])
     if found is not None and found.overrides_variables:
         sources = file_adoption.Sources(image.settings, own)

@@ -67,6 +67,18 @@ def test_variables_override_the_base_file(container):
     )
 
 
+@pytest.mark.parametrize("name", ["shared", "bitnami", "appended", "base"])
+def test_a_file_for_kafka_keeps_kafkas_retention(container, name):
+    def hours(*lines, **variables):
+        config = container.start(*lines, file=getattr(container, name), **variables)
+        return config.retention_ms / 3_600_000
+
+    assert hours() == 72  # there is no file yet
+    assert hours("num.partitions=5") == 168
+    assert hours("log.retention.minutes=60") == 1
+    assert hours("num.partitions=5", KAVKA_CFG_LOG_RETENTION_HOURS="72") == 72
+
+
 def test_appended_lines_override_only_kafkas_variables(container):
     def partitions(**variables):
         config = container.start("num.partitions=5", file=container.appended, **variables)
