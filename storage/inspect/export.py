@@ -12,6 +12,8 @@ from kavka.storage.inspect.batches import LogReader
 from kavka.storage.log.truncated_files import FileRange, files_of, parse_tail
 from kavka.storage.names import LOG_SUFFIX, parse_directory, segment_file
 
+type _Place = tuple[str, int]  # a batch's file and position
+
 
 def export_tails(
     fs: FileSystem, directories: Sequence[str], keys: Keyring, output: IO[bytes]
@@ -27,13 +29,16 @@ def export_tails(
     output.write(member.tobuf(tarfile.GNU_FORMAT))  # its length does not depend on the size
     files = [file for path in paths for file in files_of(fs, path, with_damaged=True)]
     omitted = [f"the damaged bytes in {each.path}" for each in files if each.is_damaged]
-    undecided = _undecided(fs, files, keys) if omitted else set()
+    corrupt, undecided = _unusable(fs, files, keys)
+    if corrupt:
+        omitted.append(f"{len(corrupt)} batches with a wrong checksum")
     if undecided:
         omitted.append(f"{len(undecided)} batches of transactions that those may have aborted")
+    left_out = corrupt | undecided
     for file in (each for each in files if not each.is_damaged):
         with LogReader(fs, file.path, keys) as reader:
             for batch in reader.batches():
-                if batch.base_offset not in undecided:
+                if (file.path, batch.position) not in left_out:
                     member.size += output.write(reader.read(batch))
             if not reader.only_zeros(reader.end):
                 raise ValueError(f"{file.path} is damaged: {reader.reason}")
@@ -46,21 +51,28 @@ def export_tails(
     return omitted
 
 
-def _undecided(fs: FileSystem, files: list[FileRange], keys: Keyring) -> set[int]:
-    """Return the base offsets of the batches whose transaction is open where damage begins."""
-    found: set[int] = set()
-    ongoing: dict[int, list[int]] = {}
+def _unusable(
+    fs: FileSystem, files: list[FileRange], keys: Keyring
+) -> tuple[set[_Place], set[_Place]]:
+    """Return the batches with a wrong checksum, and those whose transaction is open at damage."""
+    corrupt: set[_Place] = set()
+    undecided: set[_Place] = set()
+    ongoing: dict[int, list[_Place]] = {}
     for file in files:
         if file.is_damaged:
-            found.update(*ongoing.values())
+            undecided.update(*ongoing.values())
             continue
         with LogReader(fs, file.path, keys) as reader:
-            for header in (each.header for each in reader.batches() if each.header):
-                if header.is_control:
+            for batch in reader.batches():
+                place, header = (file.path, batch.position), batch.header
+                if not reader.checksum_ok(batch):
+                    corrupt.add(place)
+                    undecided.update(*ongoing.values())
+                elif header and header.is_control:
                     ongoing.pop(header.producer_id, None)
-                elif header.is_transactional:
-                    ongoing.setdefault(header.producer_id, []).append(header.base_offset)
-    return found
+                elif header and header.is_transactional:
+                    ongoing.setdefault(header.producer_id, []).append(place)
+    return corrupt, undecided
 
 
 def _in_order(directories: Sequence[str]) -> tuple[str, list[str]]:

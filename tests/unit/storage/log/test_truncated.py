@@ -14,7 +14,7 @@ from kavka.cli.commands.log_tools import export_truncated
 from kavka.cli.records.export_reader import read_export
 from kavka.config.broker import BrokerConfig
 from kavka.config.topic import resolve
-from kavka.protocol.records.batch import read_header
+from kavka.protocol.records.batch import HEADER_SIZE, iter_batches, read_header
 from kavka.protocol.records.control import ControlType, EndTxnMarker, build_end_txn_marker
 from kavka.protocol.topics import TopicPartition
 from kavka.runtime import clock_jumps
@@ -143,6 +143,29 @@ def test_each_transaction_is_exported_with_its_outcome(tmp_path) -> None:
     export(tmp_path)
     with (tmp_path / "lost.tar").open("rb") as file:
         assert [each.transaction for each in read_export(file)] == outcomes
+
+
+@pytest.mark.parametrize("is_marker", [False, True], ids=["record", "marker"])
+def test_an_export_leaves_out_damage_that_the_broker_has_not_noticed(tmp_path, is_marker) -> None:
+    async def main() -> None:
+        async with running(tmp_path) as broker:
+            for sequence, value in enumerate(["aborted", "committed"]):
+                append(broker.log, value, base_sequence=sequence, **TRANSACTION)
+                end_transaction(broker.log, commit=value == "committed")
+            await broker.truncate(18)
+
+    asyncio.run(main())
+    [*_, segment] = sorted(tmp_path.glob("*/t-0/truncated-*/*.log"))
+    data = bytearray(segment.read_bytes())
+    starts = {read_header(data, at).base_offset: at for at, *_ in iter_batches(data)}
+    data[starts[21 if is_marker else 20] + HEADER_SIZE] ^= 1
+    segment.write_bytes(data)
+    output = tmp_path / "lost.tar"
+    arguments = [str(segment.parent), "--output", str(output)]
+    result = CliRunner().invoke(export_truncated, arguments, standalone_mode=False)
+    assert result.return_value == 1 and "left out 1 batches with a wrong checksum" in result.output
+    with output.open("rb") as file:
+        assert [each.record.value for each in read_export(file)] == [*VALUES[18:], b"committed"]
 
 
 def test_the_marker_of_a_later_history_commits_no_exported_record(tmp_path) -> None:
