@@ -482,7 +482,9 @@ echo 'cd() {{ test "$1" = /etc/kavka || builtin cd "$1"; }}' > .exported
         not_run={
             "/opt/kavka/bin/python3 -m venv /opt/kavka-2": DOWNLOADS,
             "ln -sfn kavka-2 /opt/kavka": "changes /opt",
-            "umask 077": "needs a key file in UTF-16",
+            'old=$(mktemp encryption.keys.XXXXXX) && cp encryption.keys "$old" &&': (
+                "needs a key file in UTF-16"
+            ),
             "cd ~/.kavka/instances/orders": "needs an instance of 1.0.0",
         },
     ),
