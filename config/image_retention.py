@@ -1,6 +1,6 @@
 """The rule that a container deletes no records sooner than a settings file that is not read says.
 
-A variable or an argument may still choose another retention, as it may for a file that is read.
+A variable, an argument or the file that the command names may still choose another retention.
 """
 
 import math
@@ -21,7 +21,7 @@ _POLICY: Final = "log.cleanup.policy"
 def require(config: BrokerConfig, unread: Iterable[Unapplied], chosen: Collection[str]) -> None:
     """Raise ConfigError if one of ``unread`` would keep records that the broker deletes.
 
-    ``chosen`` are the settings of the variables and the arguments.
+    ``chosen`` are the settings of the variables, the arguments and the command's file.
     """
     if not _deletes(config):
         return
@@ -32,7 +32,8 @@ def require(config: BrokerConfig, unread: Iterable[Unapplied], chosen: Collectio
     ]
     if problems:
         title = "The broker does not start, because it would delete records that a file keeps:"
-        raise ConfigError("", "\n  ".join((title, *problems)))
+        advice = "To let it delete them, choose another value with a variable, or remove that file"
+        raise ConfigError("", "\n  ".join((title, *problems, advice)))
 
 
 def _keeping_more(

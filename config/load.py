@@ -165,7 +165,8 @@ def _read_as_image(
         if path == images.BITNAMI_FILE:
             unapplied += image_security.overridden_defaults(from_file, image.settings)
         image_security.require(loaded.config, unapplied, {each.key for each in own})
-        image_retention.require(loaded.config, unread, {e.key for e in (*image.settings, *own)})
+        chosen = settings if given is not None else (*image.settings, *own)
+        image_retention.require(loaded.config, unread, {each.key for each in chosen})
     warnings += image_files.unread_settings(environment, path)
     warnings += image_files.unsupported(environment)
     loaded = loaded._replace(source_warnings=(*warnings, *loaded.source_warnings))

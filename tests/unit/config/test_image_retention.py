@@ -34,6 +34,22 @@ def test_a_file_that_would_keep_more_records_stops_the_start(container, text, va
     container.start(**variables)
 
 
+@pytest.mark.parametrize(
+    ("chosen", "unread"),
+    [
+        ("log.retention.hours=24", "log.retention.hours=720"),
+        ("log.cleanup.policy=delete", "log.cleanup.policy=compact"),
+    ],
+)
+def test_the_file_that_the_command_names_chooses_like_an_argument(container, chosen, unread):
+    (named := container.root / "named.properties").write_text("num.partitions=5")
+    with pytest.raises(ConfigError, match="choose another value with a variable"):
+        container.start(unread, config=named)
+    named.write_text(chosen)
+    container.start(unread, config=named)
+    assert f"{container.base} is NOT read" in container.log
+
+
 def test_a_sample_that_is_read_does_not_excuse_the_edited_file(container):
     container.base.write_text("log.retention.hours=168")
     with pytest.raises(ConfigError, match=re.escape(f"Put the settings into {container.base}")):
