@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaException, Producer
@@ -12,6 +13,7 @@ from confluent_kafka import KafkaException, Producer
 from kavka.broker.embed import EmbeddedBroker
 from kavka.cli.image import layout, scripts
 from kavka.cli.main import execute
+from kavka.config import load
 from kavka.testing import Kavka
 from tests.java import run_tool
 from tests.support.broker_process import free_port, wait_for
@@ -212,6 +214,19 @@ def test_the_scripts_pass_on_variables_with_a_hyphen(tmp_path):
         text=True,
     )
     assert "nonsense" in done.stderr
+
+
+@pytest.mark.parametrize(("text", "hours"), [("", 168), ("log.retention.minutes=60", 1)])
+def test_a_broker_that_kafkas_script_starts_has_kafkas_retention(
+    tmp_path, monkeypatch, text, hours
+):
+    (file := tmp_path / "server.properties").write_text(text)
+    monkeypatch.setattr(os, "environ", {})
+    monkeypatch.setattr(os, "posix_spawn", spawn := Mock())
+    assert scripts.run("kafka-server-start", ["-daemon", str(file)]) == 0
+    _, command, environment = spawn.call_args.args
+    assert command[-2:] == ["--config", str(file)]
+    assert load.load(file, environment).retention_ms == hours * 3_600_000
 
 
 def test_formatting_stores_the_id_and_users_once(tmp_path, capsys):
