@@ -37,11 +37,11 @@ async def store_losses(
     Call this after ``leave_isrs``, and before the evidence of a loss is erased. Raises StoreError.
     """
     directories = logs.directories
-    has_all_disks = logs.has_all_disks()
+    can_give_up = logs.can_give_up_missing_logs()
 
     def is_gone(tp: TopicPartition) -> bool:
         has_evidence = directories.lost_unsynced_writes or directories.loss(tp) is DataLoss.WIPED
-        return has_evidence and has_all_disks
+        return has_evidence and can_give_up
 
     def add_loss(offset: int, log_epoch: int, state: StateNode) -> StateNode:
         loss = Loss(state.leader_epoch + 1, offset, time_ms)

@@ -1,5 +1,7 @@
 """After a loss in a cluster, groups skip no new records. Nothing else moves a committed offset."""
 
+import errno
+
 import pytest
 
 from kavka.broker.groups import offset_manager
@@ -13,6 +15,7 @@ from kavka.protocol.topics import TRANSACTION_STATE_TOPIC, TopicPartition
 from kavka.replication import losses, znodes
 from kavka.replication.store.base import Create
 from kavka.replication.znodes import TopicNode
+from kavka.storage.directories.log_directory import LogDirectory
 from tests.simulator.blackouts.client import Client, TransactionalProducer
 from tests.simulator.blackouts.site import Site
 from tests.support.scale import others_long
@@ -412,23 +415,92 @@ def test_an_offline_partition_holds_back_no_offset_without_a_power_loss():
     assert asking.result() == 5
 
 
-def test_a_sole_replica_on_a_disk_that_is_not_mounted_lowers_nothing():
-    story = Story((4,))
+# -- empty disks --------------------------------------------------------------------------------
+
+
+def stopped_with_disks(replicas, log_dirs="/data"):
+    """Return a story whose group is at 5, and whose broker 4 is down, with its log in ``/data``."""
+    story = Story(replicas)
     story.read_unsynced()
     story.kill(4)
+    story.nodes[4].settings["log.dirs"] = log_dirs
+    story.start(4)
+    story.kill(4)
+    return story
+
+
+def unmount(fs):
+    fs.rename("/data", "/elsewhere")
+
+
+def mount(fs):
+    fs.remove_tree("/data")
+    if fs.exists(f"/second/{TOPIC}-0"):  # the broker does not start with two logs
+        fs.remove_tree(f"/second/{TOPIC}-0")
+    fs.rename("/elsewhere", "/data")
+
+
+def test_a_sole_replica_with_a_new_disk_lowers_to_zero():
+    story = stopped_with_disks((4,))
     story.nodes[4].replace_disk()
     story.start(4)
+    story.write(10)
+    story.restart_each()
+    assert story.offset() == 0
+    story.move_to(5)  # the same number, but now among the new records
     assert story.offset() == 5
 
 
-def test_a_sole_replica_on_one_of_several_disks_that_is_not_mounted_lowers_nothing():
-    story = Story((4,))
-    story.read_unsynced()
-    node = story.nodes[4]
-    story.kill(4)
-    node.settings["log.dirs"] += ",/second"
+@pytest.mark.parametrize("log_dirs", ["/data", "/data,/second"])
+@pytest.mark.parametrize(("commit", "expected"), [(None, 5), (3, 3), (10, 5)])
+def test_the_return_of_a_sole_replicas_disk_undoes_its_loss(log_dirs, commit, expected):
+    story = stopped_with_disks((4,), log_dirs)
+    unmount(story.nodes[4].fs)
     story.start(4)
+    story.write(10)
+    assert story.offset() == 0
+    if commit is not None:
+        story.move_to(commit)
     story.kill(4)
-    node.fs.rename("/data", "/elsewhere")
+    mount(story.nodes[4].fs)
+    story.start(4)
+    assert story.offset() == expected
+
+
+@pytest.mark.parametrize("others_are_down", [False, True])
+def test_an_empty_disk_lowers_nothing_if_the_partition_has_other_replicas(others_are_down):
+    story = stopped_with_disks((4, 5, 6))
+    if others_are_down:
+        story.kill(5)
+        story.kill(6)
+    story.nodes[4].replace_disk()
+    story.start(4)
+    assert story.offset() == 5
+    story.site.power_on()
+    story.settle()
+    assert (story.offset(), story.state().losses) == (5, ())
+
+
+def test_an_added_disk_lowers_nothing():
+    story = stopped_with_disks((4,), "/data,/second")
+    story.start(4)
+    assert (story.offset(), story.state().losses) == (5, ())
+
+
+def test_an_empty_disk_lowers_nothing_while_the_logs_directory_is_offline(monkeypatch):
+    def open_all_but_data(directory, fs, path, *rest):
+        if path == "/data":
+            raise OSError(errno.EIO, "the disk has failed")
+        open_directory(directory, fs, path, *rest)
+
+    story = stopped_with_disks((4,), "/data,/second")
+    story.nodes[4].fs.remove_tree("/second")
+    open_directory = LogDirectory.__init__
+    with monkeypatch.context() as failing:
+        failing.setattr(LogDirectory, "__init__", open_all_but_data)
+        story.start(4)
+    assert story.nodes[4].process.broker.logs.directories.offline_reasons()
+    assert (story.offset(), story.state().losses) == (5, ())
+    story.kill(4)
     story.start(4)
     assert story.offset() == 5
