@@ -73,6 +73,12 @@ def accepted_directories(fs: FileSystem, log_dirs: Sequence[str]) -> set[str]:
     return (_listed(witnesses, paths) & unused) - added
 
 
+def may_lack_disk(fs: FileSystem, log_dirs: Sequence[str]) -> bool:
+    """Return whether a claimed directory may be a bare mount point, and no disk was accepted."""
+    has_unused = any(_is_unused(fs, os.path.abspath(each)) for each in log_dirs)
+    return has_unused and not accepted_directories(fs, log_dirs)
+
+
 def write_rosters(fs: FileSystem, paths: Sequence[str], online: Collection[str]) -> None:
     """Update the rosters of the ``online`` directories. A failure is only logged.
 

@@ -3,6 +3,7 @@
 import pytest
 
 from kavka.storage.directories.roster import ROSTER
+from kavka.storage.names import parse_directory
 from tests.simulator.blackouts.client import Client
 from tests.simulator.blackouts.site import Site
 
@@ -71,12 +72,24 @@ def remove_log(story):
     story.node.fs.remove_tree(f"/third/{TOPIC}-0")
 
 
+def remove_all_but_hidden_files(story):
+    """Empty the log's directory as ``rm -r *`` does."""
+    fs = story.node.fs
+    for name in fs.listdir("/third"):
+        if not name.startswith("."):
+            remove = fs.remove_tree if parse_directory(name) else fs.unlink
+            remove(f"/third/{name}")
+
+
 def replace_disk_and_add_another(story):
     story.replace_disk()
     story.node.settings["log.dirs"] += ",/fourth"
 
 
-@pytest.mark.parametrize("event", [Story.replace_disk, replace_disk_and_add_another, remove_log])
+@pytest.mark.parametrize(
+    "event",
+    [Story.replace_disk, replace_disk_and_add_another, remove_log, remove_all_but_hidden_files],
+)
 def test_an_offset_stays_lowered_until_its_group_commits(monkeypatch, event):
     story = Story(monkeypatch)
     event(story)
