@@ -5,7 +5,7 @@ generation. ZooKeeper therefore *knows* every pair that a directory has got from
 is from another copy of ZooKeeper, however far the broker has counted on other disks since.
 """
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final, Protocol
 
 from kavka.replication import znodes
@@ -47,13 +47,16 @@ def is_known(directory: Counted, stored: ChangeCountNode) -> bool:
 
 
 def with_counts(
-    stored: ChangeCountNode, cluster_id: str, counts: Mapping[int, int]
+    stored: ChangeCountNode, cluster_id: str, counts: Mapping[int, int], kept: Collection[int] = ()
 ) -> ChangeCountNode:
-    """Return a node that also knows ``counts``, which are by generation. No count decreases."""
+    """Return a node that also knows ``counts``, which are by generation. No count decreases.
+
+    A full node forgets its oldest generations, except for those that are ``kept``.
+    """
     known = {**stored.by_generation}
     for generation, count in counts.items():
         known[generation] = max(count, known.get(generation, 0))
-    oldest_first = sorted(known.keys() - counts.keys(), key=known.__getitem__)
+    oldest_first = sorted(known.keys() - {*counts, *kept}, key=known.__getitem__)
     excess = max(0, len(known) - _GENERATIONS_KEPT)
     for generation in oldest_first[:excess]:
         del known[generation]

@@ -162,6 +162,11 @@ class DiskHistory:
             if directory.path in self._records
         )
 
+    @property
+    def generations(self) -> set[int]:
+        """The latest generation of each log directory, also of an offline one."""
+        return generations_of(self._records)
+
     async def begin_generation(self, chance: Random) -> None:
         """Give each online log directory a new generation, on disk and then in ZooKeeper.
 

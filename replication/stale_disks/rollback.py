@@ -20,7 +20,7 @@ that is not higher, it proves nothing against ZooKeeper, so its broker is no wit
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
@@ -277,6 +277,8 @@ class RollbackGuard:
         self._open_store = open_store
         self._path = znodes.change_count_path(broker_id)
         self._count = directories.change_count
+        self._kept_generations = {each.counted_in for each in directories}
+        """Those that must stay known, because a directory may be unable to store a later count."""
         self._running = False
         self._changed = False
         self._mismatch = asyncio.Event()  # set when a reconnect has found a lower count
@@ -287,11 +289,13 @@ class RollbackGuard:
             store.verify_on_connect(self._path, self._accept)
         store.on_session_event(self._on_session)
 
-    async def start(self) -> None:
+    async def start(self, generations: Collection[int]) -> None:
         """Count this start as a change. Call it once no other process has this broker's id.
 
-        Raises StoreError, and RegistrationError if another broker has just found a rollback.
+        ``generations`` are those of all log directories, including the offline ones. Raises
+        StoreError, and RegistrationError if another broker has just found a rollback.
         """
+        self._kept_generations.update(generations)
         await self._increase()
         store = SessionRetryingStore(self._store)
         if (problem := await _open_evidence(store)) is not None:
@@ -360,7 +364,8 @@ class RollbackGuard:
     def _increased(self, stored: ChangeCountNode) -> ChangeCountNode:
         count = max(self._count, stored.latest) + 1
         counts = {each.generation: count for each in self._directories.online()}
-        return with_counts(stored, self._cluster_id, counts)._replace(latest=count)
+        increased = with_counts(stored, self._cluster_id, counts, self._kept_generations)
+        return increased._replace(latest=count)
 
     def _accept(self, data: bytes | None) -> bool:
         is_current = self._is_current(data)

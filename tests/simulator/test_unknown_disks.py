@@ -1,13 +1,18 @@
 """ZooKeeper tells the disks that it has seen from all others, and keeps no healthy one out."""
 
 import asyncio
+import errno
 from contextlib import contextmanager
 
 import pytest
 
 from kavka.protocol.errors import ErrorCode
 from kavka.protocol.topics import TopicPartition
+from kavka.replication import znodes
+from kavka.replication.stale_disks import change_counts
 from kavka.replication.stale_disks.disk_history import DiskHistory
+from kavka.replication.znodes import DirectoryRecord
+from kavka.storage.directories import meta
 from kavka.storage.directories.meta import BOOT, BOOT_ID, read_boot_id
 from tests.simulator.cluster import Cluster
 from tests.simulator.restore_steps import (
@@ -21,6 +26,7 @@ from tests.simulator.restore_steps import (
     strays,
     values,
     wait_until_in_sync,
+    write_znode,
 )
 from tests.simulator.restores import restore_disk, run_recover, run_rejoin, snapshot
 from tests.simulator.steps import kill, pass_time, produce, start
@@ -331,9 +337,59 @@ def test_a_start_can_end_at_any_moment(power):
 
 def test_repeated_interruptions_between_the_two_writes_change_nothing():
     cluster = with_a_last_leader()
-    for _ in range(5):
+    for _ in range(20):  # more than a directory keeps generations
         interrupt_start(cluster, 1)
     assert_it_leads_at_once(cluster)
+
+
+def test_a_directory_returns_after_many_starts_without_it(monkeypatch):
+    monkeypatch.setattr(change_counts, "_GENERATIONS_KEPT", 4)
+    cluster = with_a_last_leader(log_dirs="/data,/more", log_flush_interval_messages="1")
+    make = meta.make_log_directory
+
+    def fail_second(fs, path):
+        if path == "/more":
+            raise OSError(errno.EIO, "Input/output error")
+        make(fs, path)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(meta, "make_log_directory", fail_second)
+        patch.setattr(cluster.nodes[1], "start_unless_up", lambda: None)
+        for _ in range(5):
+            start(cluster, 1)
+            kill_all(cluster)
+    start(cluster, *ALL)
+    wait_until_in_sync(cluster)
+    assert len(values(cluster, 1)) == 2
+
+
+def test_a_disk_stays_known_while_it_cannot_store_its_count(monkeypatch):
+    monkeypatch.setattr(change_counts, "_GENERATIONS_KEPT", 4)
+    cluster = with_a_last_leader()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(meta, "write_change_count", lambda *_: None)
+        for _ in range(5):
+            start(cluster, 1)
+            stop(cluster, 1)
+    assert_it_leads_at_once(cluster)
+
+
+@pytest.mark.parametrize("was_interrupted", [False, True])
+def test_a_last_leader_of_the_last_release_keeps_its_log(was_interrupted):
+    cluster = with_a_last_leader()
+    fs = cluster.nodes[1].fs
+    owner = meta.read_meta(fs, "/data")
+    fs.atomic_write(f"/data/{meta.GENERATION}", b"9 " if was_interrupted else b"7 ")
+    fs.atomic_write(f"/data/{meta.CHANGE_COUNT}", f"50 1 {owner.cluster_id}".encode())
+    history = znodes.encode_log_dirs({"/data": DirectoryRecord(7)})
+    write_znode(cluster, znodes.log_dirs_path(1), history)
+    counts = znodes.dump_body({"version": 1, "cluster_id": owner.cluster_id, "count": 50})
+    write_znode(cluster, znodes.change_count_path(1), counts)
+    start(cluster, 1)
+    assert cluster.leads(1) != was_interrupted  # the logs must be compared first
+    start(cluster, 2, 3)
+    wait_until_in_sync(cluster)
+    assert (len(values(cluster, 1)), strays(cluster, 1)) == (2, [])
 
 
 @pytest.mark.parametrize("change", ["added", "swapped", "surveyed"])
