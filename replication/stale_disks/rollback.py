@@ -76,7 +76,7 @@ _REJOIN: Final = (
 )
 _LEFT_OUT: Final = (
     "To keep their records, stop all brokers and run kavka cluster recover for each; otherwise run "
-    "kavka cluster rejoin for this broker, or start it with empty log.dirs"
+    "kavka cluster rejoin for this broker, or empty those disks"
 )
 
 
