@@ -461,7 +461,7 @@ MUTANTS: Final = (
         "_has_failed",
         _failure_ignored,
         traits=("dropping",),
-        seed=36,
+        seed=54,
     ),
     Mutant(
         "a coordinator responds only after replication",
