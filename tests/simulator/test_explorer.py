@@ -219,13 +219,17 @@ def test_the_model_notices_a_loss_that_is_put_back(loss, actions, promise):
 
 
 @pytest.mark.parametrize(
-    ("fence", "topic", "victim"),
-    [((FencedStore, "set_start"), "a", "leader"), ((SenderFence, "check"), "b", "transactions")],
+    ("fence", "victim"),
+    [((FencedStore, "set_start"), "leader"), ((SenderFence, "check"), "transactions")],
     ids=["ISR write", "marker"],
 )
-def test_a_dead_process_does_harm_only_without_a_fence(fence, topic, victim, monkeypatch):
-    start = f"site three-hosts min-isr-2\ntopic {topic} 3\ncommit-transaction {topic} 1 0 1\n"
-    schedules = (Schedule.parse(f"{start}dead-process {topic} {victim} {n} 1") for n in range(60))
+def test_a_dead_process_does_harm_only_without_a_fence(fence, victim, monkeypatch):
+    def schedule(topic, seed):
+        start = f"site three-hosts min-isr-2\ntopic {topic} 3\ncommit-transaction {topic} 1 0 1\n"
+        return Schedule.parse(f"{start}dead-process {topic} {victim} {seed} 1")
+
+    # A marker can be late only if the topic's leader, which its name decides, is not the victim.
+    schedules = (schedule(topic, seed) for seed in range(60) for topic in "ab")
     with monkeypatch.context() as unfenced:
         unfenced.setattr(*fence, lambda *_: None)
         harmful = next(each for each in schedules if run(each).problem)
