@@ -4,11 +4,11 @@ import random
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from confluent_kafka import Producer
 
 from kavka.config.limits import RECEIVE_BUFFER_BYTES
 from kavka.protocol.records.batch import crc_ok, iter_batches, iter_records, read_header
 from tests.cluster.kafka_cluster import LASTING_SESSIONS, running_cluster
-from tests.cluster.test_replication import producer_of
 from tests.support.zookeeper import needs_zookeeper
 
 pytestmark = [pytest.mark.long, pytest.mark.cluster, needs_zookeeper]
@@ -18,10 +18,10 @@ REQUESTS = 20  # of each producer
 LOADS = {
     "at-once": ({}, 8_000, {}),
     "in-a-thread": ({}, 20_000, {}),
-    "compressed": ({}, 20_000, {"compression_type": "lz4"}),
+    "compressed": ({}, 20_000, {"compression.type": "lz4"}),
     "recompressed": ({"compression_type": "zstd"}, 8_000, {}),
     "stamped": ({"message_timestamp_type": "LogAppendTime"}, 20_000, {}),
-    "synced": ({"flush_messages": "1"}, 20_000, {"transactional_id": "synced"}),
+    "synced": ({"flush_messages": "1"}, 20_000, {"transactional.id": "synced"}),
 }
 
 
@@ -33,17 +33,18 @@ def values_of(topic):
 
 def write(cluster, topic):
     _, per_request, settings = LOADS[topic]
-    producer = producer_of(
-        cluster,
-        linger_ms=60_000,
-        batch_num_messages=per_request,
-        queue_buffering_max_messages=0,
-        message_timeout_ms=300_000,
-        transaction_timeout_ms=300_000,
-        **settings,
-    )
+    common = {
+        "bootstrap.servers": cluster.bootstrap,
+        "enable.idempotence": True,
+        "linger.ms": 60_000,
+        "batch.num.messages": per_request,
+        "queue.buffering.max.messages": 0,
+        "message.timeout.ms": 300_000,
+        "transaction.timeout.ms": 300_000,
+    }
+    producer = Producer(common | settings)
     producer.list_topics(topic, 60)
-    if "transactional_id" in settings:
+    if "transactional.id" in settings:
         producer.init_transactions(60)
         producer.begin_transaction()
     for value in values_of(topic):
