@@ -29,9 +29,9 @@ def all_versions(kind: str) -> list[str]:
 
 
 def versions(kind: str) -> list:
-    """Return a test parameter for each version of a kind. All but the newest are long tests."""
-    *older, newest = all_versions(kind)
-    return [*(pytest.param(each, marks=pytest.mark.long) for each in older), newest]
+    """Return a test parameter for each version of a kind. All but the newest two are long."""
+    found = all_versions(kind)
+    return [*(pytest.param(each, marks=pytest.mark.long) for each in found[:-2]), *found[-2:]]
 
 
 def unpack(name: str, directory: Path) -> None:
@@ -39,7 +39,7 @@ def unpack(name: str, directory: Path) -> None:
     with tarfile.open(archive(name)) as tar:
         tar.extractall(directory)
     for path in directory.rglob("*"):
-        if path.suffix in _TEXT_FILES:
+        if path.suffix in _TEXT_FILES or path.name == ".kavka_directories":
             path.write_bytes(relocated(path.read_bytes(), name, directory))
 
 

@@ -12,7 +12,7 @@ from tests.support.releases import launch_release, unpack
 from tests.upgrade import sample
 
 # The storage formats of the releases, where that is not the newest.
-_FORMATS = {"0.2.0": 2.1, **{f"0.{minor}.0": minor for minor in range(3, 13)}}
+_FORMATS = {"0.2.0": 2.1, **{f"0.{minor}.0": minor for minor in range(3, 13)}, "1.0.0": 13}
 
 
 def format_of(version: str) -> float:

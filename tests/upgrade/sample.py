@@ -17,7 +17,7 @@ from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegis
 
 from tests.support.broker_process import wait_for
 
-FORMAT = 13
+FORMAT = 14
 """The newest storage format. The samples of earlier ones lack what later ones have added."""
 SETTINGS = {
     "capacity.threshold.percent": "100",

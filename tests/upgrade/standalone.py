@@ -17,6 +17,8 @@ def settings(storage_format: float, directory: Path) -> dict[str, str]:
     if storage_format >= 3:
         values |= sample.SHARE_SETTINGS
         values["schema.registry.listener"] = f"127.0.0.1:{free_port()}"
+    if storage_format >= 14:  # each directory then lists the other
+        values["log.dirs"] += f",{directory / 'second'}"
     return values
 
 
