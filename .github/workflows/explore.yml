@@ -17,8 +17,8 @@ jobs:
       matrix:
         worker: [1, 2, 3, 4] # each draws and prints its own first seed
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
       - run: python -m pip install -e '.[test]' -c tests/constraints.txt

@@ -25,8 +25,8 @@ jobs:
         os: [ubuntu-24.04, macos-15, windows-2025]
         python: ["3.15"]
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
       - run: python -m pip install . -r tests/platforms/smoke/requirements.txt -c tests/constraints.txt
@@ -38,7 +38,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 10
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
       # confluent-kafka has no wheel for musl, so Kavka's own commands serve as the client.
       - run: |
           docker run --rm --interactive --volume "$PWD:/source" python:3.15-alpine sh -eu <<'SCRIPT'
@@ -54,11 +54,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.15"
-      - uses: actions/setup-java@v5
+      - uses: actions/setup-java@v6
         with:
           distribution: temurin
           java-version: "25"
