@@ -97,6 +97,12 @@ def hide_proc_and_sys():
     os.access = lambda path, *rest, **named: not is_hidden(path) and access(path, *rest, **named)
 
 
+def hide_trio():
+    """Keep AnyIO and Hypothesis from loading Trio, which sees Linux and then needs its calls."""
+    sys.modules["trio"] = None
+    os.environ["HYPOTHESIS_NO_PLUGINS"] = "1"  # Trio is one of them
+
+
 # -- bare ---------------------------------------------------------------------------------------
 
 
@@ -343,6 +349,7 @@ def macos_file_names():
 if system := os.environ.get("KAVKA_SIMULATED_OS"):
     try:
         remove(LINUX_ONLY)
+        hide_trio()
         if hasattr(os, "process_cpu_count"):
             os.process_cpu_count = os.cpu_count  # as Python defines it without sched_getaffinity
         hide_proc_and_sys()

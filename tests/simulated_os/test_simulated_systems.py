@@ -28,7 +28,7 @@ def python(system, *arguments):
 
 
 def run_tests(system, directory, *arguments):
-    options = "--tb=short", f"--basetemp={directory}", "-pno:anyio"  # Trio needs sendmsg on Linux
+    options = "--tb=short", f"--basetemp={directory}"
     result = python(system, "-m", "pytest", *options, *arguments)
     print(result.stdout, result.stderr)
     assert result.returncode == 0
@@ -159,6 +159,8 @@ NEED_LINUX = (
     "test_the_public_files_trust_only_the_served_cas_and_those_of_certs",
     # This expects the metrics of disk traffic and of the event loop's load.
     "test_all_metrics_are_exposed_after_produce_and_consume",
+    # Trio sees Linux, and would use epoll.
+    "trio",
 )
 
 
