@@ -10,7 +10,6 @@ import contextlib
 import gc
 import os
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -21,7 +20,7 @@ from kavka.protocol.records.compiled_walk import compile_walk
 from kavka.protocol.records.walker import Form, WalkState, walker
 from kavka.runtime import cgroups, children
 from kavka.runtime.loggers import get_logger
-from kavka.runtime.platform.system import libc_function
+from kavka.runtime.platform import preload_library
 
 log = get_logger("kavka.produce")
 
@@ -29,7 +28,6 @@ RECORDS_BEFORE_COMPILING: Final = 5_000_000  # a broker with fewer has saved les
 
 _CHECK_SECONDS: Final = 1.0
 _COMPILE_SECONDS_MAX: Final = 900.0  # it takes five, but has a low priority
-_SWITCH_SECONDS: Final = 0.00005
 _MEMORY_NEEDED: Final = 256 << 20
 _SHARED_MEMORY: Final = "/dev/shm"
 _LARGE_LIBRARIES: Final = {"llvmlite": "binding/*.so", "numpy": "_core/_multiarray_umath*.so"}
@@ -80,7 +78,7 @@ async def _load(cache: str) -> Form:
     """
     await asyncio.to_thread(_open_large_libraries)
     loading = asyncio.create_task(asyncio.to_thread(compile_walk, cache))
-    with _exempt_from_collection(), _quick_switches():
+    with _exempt_from_collection():
         try:
             return await asyncio.shield(loading)
         finally:
@@ -88,19 +86,13 @@ async def _load(cache: str) -> Form:
 
 
 def _open_large_libraries() -> None:
-    """Map numba's shared libraries without the GIL, which an import would hold for 10 to 20 ms.
-
-    A failure is left to the import, which explains it.
-    """
-    dlopen = libc_function("dlopen")
-    if dlopen is None:
-        return
+    """Map numba's shared libraries, for which an import would hold the GIL for 10 to 20 ms."""
     for package, pattern in _LARGE_LIBRARIES.items():
         spec = find_spec(package)
         if spec is None or spec.origin is None:
             continue
         for library in Path(spec.origin).parent.glob(pattern):
-            dlopen(bytes(library), os.RTLD_NOW)
+            preload_library(library)
 
 
 @contextlib.contextmanager
@@ -112,17 +104,6 @@ def _exempt_from_collection() -> Iterator[None]:
     finally:
         gc.freeze()
         gc.enable()
-
-
-@contextlib.contextmanager
-def _quick_switches() -> Iterator[None]:
-    """Shorten the event loop's wait for the GIL, which follows each of its system calls."""
-    usual = sys.getswitchinterval()
-    sys.setswitchinterval(_SWITCH_SECONDS)
-    try:
-        yield
-    finally:
-        sys.setswitchinterval(usual)
 
 
 def _require_memory() -> None:

@@ -119,23 +119,18 @@ def test_the_broker_loads_what_its_child_has_written(monkeypatch, caches):
     assert not caches[0].exists()
 
 
-def test_a_failed_load_restores_the_collector_and_the_switch_interval(monkeypatch, caches):
-    def interpreter():
-        return gc.isenabled(), sys.getswitchinterval()
-
+def test_the_collector_is_off_during_a_load_and_on_after_its_failure(monkeypatch, caches):
     def load(_):
-        while_loading.extend(interpreter())
+        was_enabled.append(gc.isenabled())
         raise ImportError
 
-    usual, while_loading = interpreter(), []
+    was_enabled = []
     with_compiler(monkeypatch, "")
     monkeypatch.setattr(walk_compiler, "compile_walk", load)
     asyncio.run(walk_compiler.compile_when_busy())
-    collects, interval = while_loading
-    assert not collects
-    assert interval < usual[1]
     assert walker.state == WalkState.FAILED
-    assert interpreter() == pytest.approx(usual, abs=1e-5)
+    assert was_enabled == [False]
+    assert gc.isenabled()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux opens them ahead")

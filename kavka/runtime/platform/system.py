@@ -43,3 +43,9 @@ def libc_function(name: str) -> Callable[..., int] | None:
         return ctypes.CDLL(None, use_errno=True)[name] if LINUX else None
     except ImportError, AttributeError, OSError:
         return None
+
+
+def preload_library(path: os.PathLike[str]) -> None:
+    """On Linux, map a shared library without the GIL. A failure is left to its later import."""
+    if dlopen := libc_function("dlopen"):
+        dlopen(os.fsencode(path), os.RTLD_NOW)
