@@ -34,13 +34,18 @@ def listener_of(name: str) -> str | None:
     return name.removeprefix(LISTENER_PREFIX).partition(".")[0].upper()
 
 
+def parse_principals(text: str | None) -> frozenset[str]:
+    """Parse ``User:a;User:b``."""
+    return frozenset(part.strip() for part in (text or "").split(";")) - {""}
+
+
 def parse(listener: str, text: str | None) -> Users:
     """Parse a listener's list. Only the console takes an empty list to mean nobody."""
     if text is None:
         return None
     if not text.strip() and listener != MANAGEMENT:
         return None
-    return frozenset(part.strip() for part in text.split(";")) - {"", NOBODY}
+    return parse_principals(text) - {NOBODY}
 
 
 def render(users: frozenset[str]) -> str:

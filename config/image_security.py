@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from kavka.config import kafka_table, listener_scope
+from kavka.config.allowed_users import parse_principals
 from kavka.config.broker import BrokerConfig
 from kavka.config.listeners import Endpoint, entries_by_name
 from kavka.config.option import ConfigError
@@ -131,16 +132,13 @@ def _problem(config: BrokerConfig, unapplied: Unapplied, own: Collection[str]) -
 
     def is_met(key: str) -> bool:
         if key == _SUPER_USERS and unapplied.is_overridden:
-            return _principals(config.get_optional_str(key)) <= _principals(values[key])
+            in_effect = parse_principals(config.get_optional_str(key))
+            return in_effect <= parse_principals(values[key])
         return _is_met(config, key, values)
 
     missing = [by_key[key] for key in used if key not in own and not is_met(key)]
     names = ", ".join(f"{each.name} ({each.origin})" for each in missing)
     return f"{names}: {unapplied.reason}" if missing else None
-
-
-def _principals(text: str | None) -> set[str]:
-    return {each.strip() for each in (text or "").split(";")} - {""}
 
 
 def _intended(setting: Setting) -> str:

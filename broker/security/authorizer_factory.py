@@ -43,8 +43,9 @@ async def open_authorizer(
     name = config.get_str("authorizer.class.name")
     if not name:
         return None
-    from kavka.broker.security.acl.authorizer import Authorizer, parse_principals
+    from kavka.broker.security.acl.authorizer import Authorizer
     from kavka.broker.security.acl.store import AclStore
+    from kavka.config.allowed_users import parse_principals
 
     if name == STANDARD_AUTHORIZER:
         log.info(
@@ -89,7 +90,7 @@ def _listener_lists(config: "BrokerConfig") -> dict[str, frozenset[str]]:
     for endpoint in config.listeners:
         text = config.listener_value(endpoint.name, LISTENER_PRINCIPALS)
         if text:
-            from kavka.broker.security.acl.authorizer import parse_principals
+            from kavka.config.allowed_users import parse_principals
 
             assert isinstance(text, str)
             lists[endpoint.name] = parse_principals(text)
@@ -107,7 +108,7 @@ def _console_list(
     may use at least one of the broker's listeners.
     """
     if config.is_set_for_listener(MANAGEMENT, LISTENER_PRINCIPALS):
-        from kavka.broker.security.acl.authorizer import parse_principals
+        from kavka.config.allowed_users import parse_principals
 
         return parse_principals(str(config.listener_value(MANAGEMENT, LISTENER_PRINCIPALS)))
     if len(lists) < len(config.listeners):

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 from kavka.audit.log import audit
-from kavka.broker.security.acl.authorizer import parse_principals
 from kavka.broker.security.authorizer_factory import SUPER_USERS
 from kavka.broker.stored_data.configs import BrokerSettings, GroupConfigs
 from kavka.broker.stored_data.console import ConsoleEntries
 from kavka.broker.stored_data.credentials import DelegationTokens, Users
 from kavka.broker.stored_data.items import Kind
+from kavka.config.allowed_users import parse_principals
 from kavka.config.option import ConfigError
 from kavka.protocol import keys
 from kavka.protocol.errors import ErrorCode, KafkaError

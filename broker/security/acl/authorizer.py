@@ -130,8 +130,3 @@ class Authorizer:
             resource,
             open_by_default=self.open_by_default,
         )
-
-
-def parse_principals(text: str | None) -> frozenset[str]:
-    """Parse ``User:a;User:b``. The config validator has already checked the syntax."""
-    return frozenset(part.strip() for part in (text or "").split(";")) - {""}
