@@ -20,6 +20,7 @@ from kavka.protocol.records.compiled_walk import compile_walk
 from kavka.protocol.records.walker import Form, WalkState, walker
 from kavka.runtime import cgroups, children
 from kavka.runtime.loggers import get_logger
+from kavka.runtime.pacer import Pacer
 from kavka.runtime.platform import preload_library
 
 log = get_logger("kavka.produce")
@@ -77,11 +78,13 @@ async def _load(cache: str) -> Form:
     Without its directory, numba would compile again, and leave a new one that is not private.
     """
     await asyncio.to_thread(_open_large_libraries)
-    loading = asyncio.create_task(asyncio.to_thread(compile_walk, cache))
+    pacer = Pacer()
+    loading = asyncio.create_task(asyncio.to_thread(pacer.run, lambda: compile_walk(cache)))
     with _exempt_from_collection():
         try:
             return await asyncio.shield(loading)
         finally:
+            pacer.hurry()
             await asyncio.wait([loading])
 
 

@@ -9,6 +9,7 @@ import sys
 import threading
 from contextlib import suppress
 from importlib.util import find_spec
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from urllib.request import urlopen
@@ -25,6 +26,7 @@ from kavka.protocol.messages.k30000_describe_statistics import (
 from kavka.protocol.records.batch import HEADER_SIZE, Record, assemble_batch, build_batch
 from kavka.protocol.records.compression import ZSTD
 from kavka.protocol.records.walker import INTERPRETED, WalkState, walker
+from kavka.runtime import pacer
 from tests.support.broker_process import free_port, running_broker, until, wait_for
 from tests.support.cli import kavka
 from tests.support.wire import WireClient
@@ -131,6 +133,31 @@ def test_the_collector_is_off_during_a_load_and_on_after_its_failure(monkeypatch
     assert walker.state == WalkState.FAILED
     assert was_enabled == [False]
     assert gc.isenabled()
+
+
+def test_a_load_is_paced_until_the_broker_stops(monkeypatch, caches):
+    def load(_):
+        wait_for("a slice without a rest", lambda: not is_resting())
+        ended.set()
+
+    def is_resting():
+        before = len(rests)
+        (lambda: None)()
+        return len(rests) > before
+
+    async def run():
+        task = asyncio.create_task(walk_compiler.compile_when_busy())
+        await until(lambda: len(rests) > 10)
+        task.cancel()
+        await asyncio.wait([task])
+
+    rests, ended = [], threading.Event()
+    clock = SimpleNamespace(perf_counter=count(1).__next__, sleep=rests.append)
+    monkeypatch.setattr(pacer, "time", clock)
+    with_compiler(monkeypatch, "")
+    monkeypatch.setattr(walk_compiler, "compile_walk", load)
+    asyncio.run(run())
+    assert ended.is_set()
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux opens them ahead")
