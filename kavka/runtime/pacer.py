@@ -32,6 +32,7 @@ class Pacer:
         try:
             sys.monitoring.register_callback(_TOOL_ID, call, self._on_call)
             sys.monitoring.set_events(_TOOL_ID, call)
+            sys.monitoring.restart_events()  # those that an earlier run has disabled
             return work()
         finally:
             sys.monitoring.free_tool_id(_TOOL_ID)

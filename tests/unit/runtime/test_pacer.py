@@ -30,14 +30,17 @@ def test_the_work_rests_between_its_calls_and_not_afterwards(rests):
     assert rests == [threading.get_ident()] * 3
 
 
-def test_other_threads_do_not_rest(rests):
+def test_other_threads_do_not_rest_or_affect_the_next_run(rests):
     def work():
-        other = threading.Thread(target=lambda: step())
+        other = threading.Thread(target=step)
         other.start()
         other.join()
 
     Pacer().run(work)
     assert set(rests) == {threading.get_ident()}
+    rests.clear()
+    Pacer().run(step)
+    assert rests
 
 
 def test_hurried_work_does_not_rest(rests):
