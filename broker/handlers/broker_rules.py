@@ -46,7 +46,8 @@ def _of_broker(broker: "Broker") -> Iterator[tuple[str, str]]:
     has_acls = bool(config.get_str("authorizer.class.name"))  # all classes are the same one
     yield "authorizer", _flag(has_acls)
     if has_acls and broker.authorizer is not None:
-        yield "super.users", _listed((config.get_optional_str("super.users") or "").split(";"))
+        super_users = allowed_users.parse_principals(config.get_optional_str("super.users"))
+        yield "super.users", _listed(super_users)
         yield "allow.everyone.if.no.acl.found", _flag(broker.authorizer.open_by_default)
 
 

@@ -13,6 +13,7 @@ from starlette.responses import Response
 from kavka.client.admin import roles
 from kavka.client.admin.acls import Acl, AclFilter, delete_acls, list_acls
 from kavka.client.admin.users import describe_users
+from kavka.config.allowed_users import parse_principals
 from kavka.management.api import access
 from kavka.management.http.permissions import has_role
 from kavka.management.http.routes import Call
@@ -38,8 +39,7 @@ async def super_users(call: Call) -> list[str]:
     """Return the principals in ``super.users``, or an empty list if the user is not an admin."""
     if not await has_role(call, "admin"):
         return []
-    listed = call.app.config.get_optional_str("super.users") or ""
-    return [name.strip() for name in listed.split(";")]
+    return sorted(parse_principals(call.app.config.get_optional_str("super.users")))
 
 
 async def add(call: Call, name: str, fields: Mapping[str, str]) -> Response:

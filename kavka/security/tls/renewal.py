@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
+from kavka.config.allowed_users import parse_principals
 from kavka.runtime.host_name import full_host_name
 from kavka.security.tls import der
 from kavka.security.tls.context import LoadedContext, options_of, verifies
@@ -95,7 +96,7 @@ def principal_of(config: "BrokerConfig", listener: str, certificate: bytes) -> s
 
 
 def _is_super_user(config: "BrokerConfig", listener: str, loaded: LoadedContext) -> bool:
-    names = {each.strip() for each in (config.get_optional_str("super.users") or "").split(";")}
+    names = parse_principals(config.get_optional_str("super.users"))
     with suppress(ValueError):
         users = {principal_of(config, listener, each.chain[0]) for each in loaded.keys}
         return users <= names or not config.get_str("authorizer.class.name")
