@@ -81,9 +81,9 @@ def test_simulated_system(system):
 
 
 @pytest.mark.long
-def test_windows_under_wine(wheel):
-    # No Windows build of Python 3.15 could be installed from conda-forge yet.
-    windows_environment("3.14", wheel).check()
+@pytest.mark.parametrize("version", PYTHONS)
+def test_windows_under_wine(wheel, version):
+    windows_environment(version, wheel).check()
 
 
 @pytest.mark.long

@@ -6,6 +6,8 @@ here, outside Kavka.
 
 from pathlib import Path
 
+import pytest
+
 from tests.platforms.environments import (
     CACHE,
     INSTALL,
@@ -45,15 +47,24 @@ def create_prefix(directory: Path) -> None:
         run("ld", "-m", "i386pep", "--shared", "--entry=0", "-o", library, exports)
 
 
+def windows_python(version: str) -> Path:
+    try:
+        return from_conda_forge(f"python={version}", "win-64")
+    except pytest.fail.Exception as error:
+        if "No candidates were found for python" in str(error):
+            pytest.skip(f"conda-forge offers no Python {version} for Windows")
+        raise
+
+
 def windows_environment(version: str, wheel: Path) -> Environment:
     """Return a virtual environment into which Windows' own pip has installed the wheel."""
     require_programs("wine", "ld")
-    base = from_conda_forge(f"python={version}", "win-64")
+    base = windows_python(version)
     (base / "Lib/sitecustomize.py").write_text(WITHOUT_COPYFILE2)
     name = f"windows-{version}"
     environment = Environment([*WINE, CACHE / name / "Scripts/python.exe"], VARIABLES)
 
-    pip = ("-m", "pip", *INSTALL, "--ignore-requires-python")
+    pip = ("-m", "pip", *INSTALL)
 
     def create(directory: Path) -> None:
         run(*WINE, base / "python.exe", "-m", "venv", directory, env=VARIABLES)
