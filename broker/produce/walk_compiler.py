@@ -11,7 +11,6 @@ import gc
 import os
 import subprocess
 import tempfile
-from collections.abc import Iterator
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
@@ -80,12 +79,12 @@ async def _load(cache: str) -> Form:
     await asyncio.to_thread(_open_large_libraries)
     pacer = Pacer()
     loading = asyncio.create_task(asyncio.to_thread(pacer.run, lambda: compile_walk(cache)))
-    with _exempt_from_collection():
-        try:
-            return await asyncio.shield(loading)
-        finally:
-            pacer.hurry()
-            await asyncio.wait([loading])
+    try:
+        return await asyncio.shield(loading)
+    finally:
+        pacer.hurry()
+        await asyncio.wait([loading])
+        gc.freeze()  # numba's objects would prolong each full collection by 20 ms or more
 
 
 def _open_large_libraries() -> None:
@@ -96,17 +95,6 @@ def _open_large_libraries() -> None:
             continue
         for library in Path(spec.origin).parent.glob(pattern):
             preload_library(library)
-
-
-@contextlib.contextmanager
-def _exempt_from_collection() -> Iterator[None]:
-    """Hide new objects from the garbage collector. A pass over numba's takes 20 ms or more."""
-    gc.disable()
-    try:
-        yield
-    finally:
-        gc.freeze()
-        gc.enable()
 
 
 def _require_memory() -> None:

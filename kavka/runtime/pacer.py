@@ -13,7 +13,7 @@ from typing import Final
 
 _TOOL_ID: Final = 4  # not reserved for debuggers, profilers or coverage
 _WORK_SECONDS: Final = 0.0002
-_REST_SECONDS: Final = 0.0005
+_REST_SECONDS: Final = 0.002
 
 
 class Pacer:
@@ -25,7 +25,7 @@ class Pacer:
         self._is_hurried = False
 
     def run[T](self, work: Callable[[], T]) -> T:
-        """Call ``work`` in this thread, where it takes about four times as long as usual."""
+        """Call ``work`` in this thread, where it takes about ten times as long as usual."""
         self._thread = threading.get_ident()
         call = sys.monitoring.events.PY_START
         sys.monitoring.use_tool_id(_TOOL_ID, __name__)

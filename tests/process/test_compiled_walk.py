@@ -83,7 +83,7 @@ def test_a_busy_broker_switches_and_refuses_batches_without_growing(tmp_path):
         assert not any("llvmlite" in each.path for each in process.memory_maps())
         for _ in range(walk_compiler.RECORDS_BEFORE_COMPILING // RECORDS):
             assert not error_of(client, batch)
-        wait_for("the compiler", lambda: state_of(client) != WalkState.WAITING, 60)
+        wait_for("the compiler", lambda: state_of(client) != WalkState.WAITING, 180)
         assert "By compiled code" in kavka(broker, "doctor", "--broker", "1").stdout, broker.log()
         wait_for("the metric", lambda: "\nkavka_record_checks_compiled 1" in metrics_of(broker))
         assert not error_of(client, batch)
@@ -121,18 +121,13 @@ def test_the_broker_loads_what_its_child_has_written(monkeypatch, caches):
     assert not caches[0].exists()
 
 
-def test_the_collector_is_off_during_a_load_and_on_after_its_failure(monkeypatch, caches):
-    def load(_):
-        was_enabled.append(gc.isenabled())
-        raise ImportError
-
-    was_enabled = []
+def test_the_collector_runs_during_a_load_and_then_skips_its_objects(monkeypatch, caches):
+    events = []
     with_compiler(monkeypatch, "")
-    monkeypatch.setattr(walk_compiler, "compile_walk", load)
+    monkeypatch.setattr(walk_compiler, "compile_walk", lambda _: events.append(gc.isenabled()))
+    monkeypatch.setattr(gc, "freeze", lambda: events.append("frozen"))
     asyncio.run(walk_compiler.compile_when_busy())
-    assert walker.state == WalkState.FAILED
-    assert was_enabled == [False]
-    assert gc.isenabled()
+    assert events == [True, "frozen"]
 
 
 def test_a_load_is_paced_until_the_broker_stops(monkeypatch, caches):
