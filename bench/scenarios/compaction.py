@@ -15,6 +15,7 @@ from typing import Final
 import psutil
 
 from bench.brokers import Broker, erase, jvms_of, running
+from bench.compiled_checks import compile_checks
 from bench.run import Run
 from bench.wire import Client, dated, new_topic_name, produce_frame
 from kavka.protocol.messages.k44_incremental_alter_configs import (
@@ -42,6 +43,7 @@ def run(run: Run) -> None:
     }
     for make in run.full:
         with running(make, settings) as broker:
+            compile_checks(broker)
             if jvms := jvms_of([broker]):
                 run.warm_up("compaction", lambda: _compact(broker, updates), jvms)
             for label, log in logs.items():

@@ -9,6 +9,7 @@ from typing import Final
 
 from bench.background import Background
 from bench.brokers import Broker, erase
+from bench.compiled_checks import compile_checks
 from bench.measure import cpu_seconds
 from bench.run import Run, all_running
 from bench.wire import (
@@ -31,6 +32,8 @@ HOT: Final = "hot: CPU ms per MB"
 
 def run(run: Run) -> None:
     with all_running(run.full) as brokers:
+        for broker in brokers:
+            compile_checks(broker)
         backlogs = {broker: _fill(run.options.scale, broker)[0] for broker in brokers}
         old_at = time.monotonic() + OLD_SECONDS
         measure = partial(_measure, run.options.scale)

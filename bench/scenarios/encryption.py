@@ -7,6 +7,7 @@ from typing import Final
 
 from bench.brokers import Kavka
 from bench.byte_costs import lowest_costs
+from bench.compiled_checks import compile_checks
 from bench.run import Run
 from bench.scenarios.tls import CIPHER, cipher_ms
 from bench.table import OURS
@@ -24,6 +25,7 @@ def run(run: Run) -> None:
         broker = Kavka({"log.encryption.key.location": str(keys)})
         try:
             broker.start()
+            compile_checks(broker)
             with Client(broker.bootstrap) as client:
                 for number in range(run.rounds + 1):
                     print(f"  round {number} of {run.rounds}", flush=True)

@@ -10,6 +10,7 @@ from typing import Final
 
 from bench.brokers import Kavka
 from bench.byte_costs import lowest_costs
+from bench.compiled_checks import compile_checks
 from bench.handshakes import connect_often
 from bench.measure import cpu_seconds
 from bench.run import Run
@@ -86,6 +87,7 @@ def run(run: Run) -> None:
         server = _Secured(Path(directory))
         try:
             server.broker.start()
+            compile_checks(server.broker)
             for number in range(run.rounds + 1):
                 print(f"  round {number} of {run.rounds}", flush=True)
                 _round(run, server, number == 0)
