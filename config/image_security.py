@@ -131,14 +131,18 @@ def _problem(config: BrokerConfig, unapplied: Unapplied, own: Collection[str]) -
     values |= {key: each.value.strip() for key, each in by_key.items()}
 
     def is_met(key: str) -> bool:
+        if key in own:
+            return True
         if key == _SUPER_USERS and unapplied.is_overridden:
             in_effect = parse_principals(config.get_optional_str(key))
             return in_effect <= parse_principals(values[key])
         return _is_met(config, key, values)
 
-    missing = [by_key[key] for key in used if key not in own and not is_met(key)]
+    missing = [by_key[key] for key in used if not is_met(key)]
+    if not missing:
+        return None
     names = ", ".join(f"{each.name} ({each.origin})" for each in missing)
-    return f"{names}: {unapplied.reason}" if missing else None
+    return f"{names}: {unapplied.reason}"
 
 
 def _intended(setting: Setting) -> str:
