@@ -45,6 +45,6 @@ class Pacer:
         if self._is_hurried or threading.get_ident() != self._thread:
             return sys.monitoring.DISABLE  # further calls of this code cost nothing
         if time.perf_counter() > self._slice_end:
-            time.sleep(_REST_SECONDS)
+            time.sleep(_REST_SECONDS)  # leaves the GIL to the event loop
             self._slice_end = time.perf_counter() + _WORK_SECONDS
         return None
