@@ -21,6 +21,7 @@ _SMALLEST: Final = LOG_OVERHEAD + MIN_MESSAGE_SIZE
 _OFFSET_SIZE_MAGIC: Final = Struct(">qixxxxb")
 _TIMESTAMP_V1: Final = Struct(">q")
 _SPAN: Final = Struct(">qi4xb6xi")  # base offset, length, magic, last offset delta (format v2)
+_COUNT: Final = Struct(">57xi")  # the number of records (format v2)
 
 
 class BatchPosition(NamedTuple):
@@ -116,8 +117,9 @@ def approach(
     """Follow the headers from an index entry towards ``offset``.
 
     Returns the position of the batch that contains ``offset``, or None at anything unusual, such as
-    a gap, an old format or an entry that does not match. The other results are the position of the
-    last batch that was passed, and the offset expected there, or -1 if that batch is the entry's.
+    a gap, an old format, an entry that does not match, or a batch that holds fewer records than
+    offsets. The other results are the position of the last batch that was passed, and the offset
+    expected there, or -1 if that batch is the entry's.
     This runs for every fetch, so unlike :func:`scan` it creates no objects for the skipped batches.
     """
     indexed_offset, start = entry
@@ -140,6 +142,9 @@ def approach(
         ):
             break
         if last >= offset:
+            # A damaged delta can claim the offsets of later batches.
+            if base_offset < offset and _COUNT.unpack_from(chunk, at)[0] != last_offset_delta + 1:
+                break
             return position, passed, before
         passed, before, position, expected = position, expected, position + size, last + 1
         read_size = _CHUNK if size < _CHUNK else HEADER_SIZE

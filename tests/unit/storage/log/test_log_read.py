@@ -5,9 +5,11 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.truncation import truncate
 from tests.support.logs import PartitionDir, append, batch, records
 
 SIZE = len(batch("v")[1])
+LAST_OFFSET_DELTA_AT = 23
 
 
 @pytest.fixture
@@ -82,3 +84,29 @@ def test_the_segment_size_is_checked_before_the_sequence(tmp_path) -> None:
     with pytest.raises(KafkaError) as raised:
         append(log, bytes(1 << 20), producer_id=1, producer_epoch=0, base_sequence=5)
     assert raised.value.code is ErrorCode.RECORD_LIST_TOO_LARGE
+
+
+@pytest.fixture(params=[2, 1 << 25])
+def overstated(request, tmp_path) -> Log:
+    """A log of six batches, of which the second is damaged, and claims the next ones' offsets."""
+    directory = PartitionDir(str(tmp_path))
+    log = directory.open()
+    for _ in range(6):
+        append(log, "v")
+    log.close()
+    log = directory.open()  # which has cached no positions
+    with open(log.files.active.path, "r+b") as file:
+        file.seek(SIZE + LAST_OFFSET_DELTA_AT)
+        file.write(request.param.to_bytes(4))
+    return log
+
+
+def test_a_read_passes_a_damaged_batch_that_claims_its_offset(overstated: Log) -> None:
+    assert overstated.read(3, 1 << 20, 6).position == 3 * SIZE
+    assert [each.base_offset for each in overstated.files.active.damage] == [1]
+
+
+def test_a_truncation_keeps_the_records_that_a_damaged_batch_claims(overstated: Log) -> None:
+    truncate(overstated, 3)
+    assert overstated.log_end_offset == 3
+    assert [each.offset for each in records(overstated.read(2, 1 << 20, 3).view())] == [2]
