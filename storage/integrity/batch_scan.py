@@ -142,10 +142,15 @@ def approach(
         ):
             break
         if last >= offset:
-            # A damaged delta can claim the offsets of later batches.
-            if base_offset < offset and _COUNT.unpack_from(chunk, at)[0] != last_offset_delta + 1:
-                break
-            return position, passed, before
+            # A damaged base offset or delta can claim the offsets of later batches.
+            if position == start:
+                is_in_sequence = start > 0 or base_offset == indexed_offset
+            else:
+                is_in_sequence = base_offset == expected
+            holds_offset = (
+                base_offset == offset or _COUNT.unpack_from(chunk, at)[0] == last_offset_delta + 1
+            )
+            return position if is_in_sequence and holds_offset else None, passed, before
         passed, before, position, expected = position, expected, position + size, last + 1
         read_size = _CHUNK if size < _CHUNK else HEADER_SIZE
     return None, passed, before

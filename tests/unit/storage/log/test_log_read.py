@@ -9,7 +9,6 @@ from kavka.storage.log.truncation import truncate
 from tests.support.logs import PartitionDir, append, batch, records
 
 SIZE = len(batch("v")[1])
-LAST_OFFSET_DELTA_AT = 23
 
 
 @pytest.fixture
@@ -86,9 +85,19 @@ def test_the_segment_size_is_checked_before_the_sequence(tmp_path) -> None:
     assert raised.value.code is ErrorCode.RECORD_LIST_TOO_LARGE
 
 
-@pytest.fixture(params=[2, 1 << 25])
-def overstated(request, tmp_path) -> Log:
-    """A log of six batches, of which the second is damaged, and claims the next ones' offsets."""
+# The damaged batch's offset, a position in its header, and the bytes there.
+FALSE_CLAIMS = {
+    "delta": (1, 23, (2).to_bytes(4)),
+    "delta beyond the end": (1, 23, (1 << 25).to_bytes(4)),
+    "base offset": (1, 0, (3).to_bytes(8)),
+    "first base offset": (0, 0, (3).to_bytes(8)),
+}
+
+
+@pytest.fixture(params=FALSE_CLAIMS.values(), ids=FALSE_CLAIMS)
+def misleading(request, tmp_path) -> Log:
+    """A log of six batches, of which an early one is damaged so that it claims offset 3."""
+    offset, position, data = request.param
     directory = PartitionDir(str(tmp_path))
     log = directory.open()
     for _ in range(6):
@@ -96,17 +105,19 @@ def overstated(request, tmp_path) -> Log:
     log.close()
     log = directory.open()  # which has cached no positions
     with open(log.files.active.path, "r+b") as file:
-        file.seek(SIZE + LAST_OFFSET_DELTA_AT)
-        file.write(request.param.to_bytes(4))
+        file.seek(offset * SIZE + position)
+        file.write(data)
     return log
 
 
-def test_a_read_passes_a_damaged_batch_that_claims_its_offset(overstated: Log) -> None:
-    assert overstated.read(3, 1 << 20, 6).position == 3 * SIZE
-    assert [each.base_offset for each in overstated.files.active.damage] == [1]
+def test_a_read_passes_a_damaged_batch_that_claims_its_offset(misleading: Log) -> None:
+    assert misleading.read(3, 1 << 20, 6).position == 3 * SIZE
+    assert misleading.files.active.damage
 
 
-def test_a_truncation_keeps_the_records_that_a_damaged_batch_claims(overstated: Log) -> None:
-    truncate(overstated, 3)
-    assert overstated.log_end_offset == 3
-    assert [each.offset for each in records(overstated.read(2, 1 << 20, 3).view())] == [2]
+def test_a_truncation_keeps_the_records_after_a_batch_that_claims_its_offset(
+    misleading: Log,
+) -> None:
+    truncate(misleading, 3)
+    assert misleading.log_end_offset == 3
+    assert [each.offset for each in records(misleading.read(2, 1 << 20, 3).view())] == [2]
