@@ -26,7 +26,9 @@ class EvictionChecker:
         self, writer: SimStore, operations: Sequence[Operation], deleted: dict[str, Stat]
     ) -> None:
         for path, registration in deleted.items():
-            if path.startswith(f"{znodes.BROKER_IDS}/"):
+            # A broker replaces its own registration if the response to it was lost.
+            is_foreign = registration.ephemeral_owner != writer.session_id
+            if path.startswith(f"{znodes.BROKER_IDS}/") and is_foreign:
                 self._check_eviction(writer, registration, deleted)
                 return
         checked = [each.path for each in operations if isinstance(each, Check)]
