@@ -101,8 +101,12 @@ def _cut_at_damage(
     confirm(source, found.suspects)
     if found.suspects and (source.is_damaged or source.offline is not None):
         first, end = records.first_offset_hint, source.log_end_offset
-        if (size := source.read(first, records.size, end).size) < records.size:
-            records.size = size
+        intact = source.read(first, records.size, end)
+        if intact.position != records.position:  # a damaged header had misled the read
+            records.size = 0
+            return first
+        if intact.size < records.size:
+            records.size = intact.size
             starts = (each.base_offset for _, each in damage_in(source.segments, end))
             return next((each for each in starts if each > first), first)
     return None

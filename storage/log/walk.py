@@ -1,11 +1,13 @@
 """Iteration over a log's batch headers, in steps that are short enough for the event loop."""
 
 from collections.abc import Iterator
+from itertools import islice, pairwise
 from typing import Final
 
 from kavka.storage.integrity.batch_scan import BatchPosition
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
+from kavka.storage.log.verification import confirm, screen_slice
 
 _BATCHES_PER_STEP: Final = 128  # about 0.3 ms
 
@@ -31,12 +33,14 @@ def walk(
                 passed = (each for each in current.damage if each.position < position)
                 offset = max([offset, *(each.last_offset + 1 for each in passed)])
             limit = current.readable_end(offset, position)
+            scanned = current.batches(position, limit, skip_damage=True)
             batches = []
-            for batch in current.batches(position, limit, skip_damage=True):
+            for batch in scanned:
                 batches.append(batch)
-                size = batch.position + batch.size - position
-                if len(batches) == _BATCHES_PER_STEP or size >= step_bytes:
+                if len(batches) == _BATCHES_PER_STEP or batch.end - position >= step_bytes:
                     break
+            if batches:
+                _verify_if_disordered(log, current, offset, [*batches, *islice(scanned, 1)])
             limit = current.readable_end(offset, position)  # the scan may have found damage
             batches = [each for each in batches if each.position < limit]
         if batches:
@@ -46,6 +50,18 @@ def walk(
             following = log.segments.after(current)
             offset = end if following is None else following.base_offset
         yield current, [batch for batch in batches if batch.base_offset < end]
+
+
+def _verify_if_disordered(
+    log: Log, segment: Segment, offset: int, batches: list[BatchPosition]
+) -> None:
+    """Mark the damage among the batches from ``offset``, if their offsets cannot be right."""
+    overlaps = any(one.last_offset >= after.base_offset for one, after in pairwise(batches))
+    is_too_high = batches[-1].last_offset >= min(segment.offset_limit, log.log_end_offset)
+    if overlaps or is_too_high:
+        start = batches[0].position
+        part = segment.slice(start, batches[-1].end - start, offset)
+        confirm(log, screen_slice(log, part).suspects)
 
 
 def _first_position(segment: Segment, offset: int, timestamp: int | None) -> int:

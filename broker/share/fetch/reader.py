@@ -10,6 +10,7 @@ from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.txn_index import AbortedTxn
+from kavka.storage.log.verification import confirm
 
 
 class ReadableBatches:
@@ -37,6 +38,9 @@ class ReadableBatches:
         first = next(segment.batches(records.position, self._end), None)
         if first is None:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"No batch at offset {self._offset}.")
+        if not _contains(first, self._offset):  # the group will skip the gap for good
+            confirm(log, [self._offset])
+            segment.readable_end(self._offset, records.position)  # raises if that was damage
         self._first = self._recent = first
         self._last: BatchPosition | None = None  # found only if the slice is too short
 

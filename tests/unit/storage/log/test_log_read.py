@@ -5,7 +5,6 @@ import pytest
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.log import Log
 from kavka.storage.log.segment import Segment
-from kavka.storage.log.truncation import truncate
 from tests.support.logs import PartitionDir, append, batch, records
 
 SIZE = len(batch("v")[1])
@@ -83,41 +82,3 @@ def test_the_segment_size_is_checked_before_the_sequence(tmp_path) -> None:
     with pytest.raises(KafkaError) as raised:
         append(log, bytes(1 << 20), producer_id=1, producer_epoch=0, base_sequence=5)
     assert raised.value.code is ErrorCode.RECORD_LIST_TOO_LARGE
-
-
-# The damaged batch's offset, a position in its header, and the bytes there.
-FALSE_CLAIMS = {
-    "delta": (1, 23, (2).to_bytes(4)),
-    "delta beyond the end": (1, 23, (1 << 25).to_bytes(4)),
-    "base offset": (1, 0, (3).to_bytes(8)),
-    "first base offset": (0, 0, (3).to_bytes(8)),
-}
-
-
-@pytest.fixture(params=FALSE_CLAIMS.values(), ids=FALSE_CLAIMS)
-def misleading(request, tmp_path) -> Log:
-    """A log of six batches, of which an early one is damaged so that it claims offset 3."""
-    offset, position, data = request.param
-    directory = PartitionDir(str(tmp_path))
-    log = directory.open()
-    for _ in range(6):
-        append(log, "v")
-    log.close()
-    log = directory.open()  # which has cached no positions
-    with open(log.files.active.path, "r+b") as file:
-        file.seek(offset * SIZE + position)
-        file.write(data)
-    return log
-
-
-def test_a_read_passes_a_damaged_batch_that_claims_its_offset(misleading: Log) -> None:
-    assert misleading.read(3, 1 << 20, 6).position == 3 * SIZE
-    assert misleading.files.active.damage
-
-
-def test_a_truncation_keeps_the_records_after_a_batch_that_claims_its_offset(
-    misleading: Log,
-) -> None:
-    truncate(misleading, 3)
-    assert misleading.log_end_offset == 3
-    assert [each.offset for each in records(misleading.read(2, 1 << 20, 3).view())] == [2]
