@@ -102,9 +102,10 @@ def _cut_at_damage(
     if found.suspects and (source.is_damaged or source.offline is not None):
         first, end = records.first_offset_hint, source.log_end_offset
         intact = source.read(first, records.size, end)
-        if intact.position != records.position:  # a damaged header had misled the read
-            records.size = 0
-            return first
+        if intact.empty or intact.position != records.position:
+            # A damaged header has misled the read, or the log has changed. A repairing replica
+            # would take an empty response for a gap.
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"offset {first} must be read again")
         if intact.size < records.size:
             records.size = intact.size
             starts = (each.base_offset for _, each in damage_in(source.segments, end))

@@ -32,6 +32,7 @@ from kavka.storage.log.truncated_files import (
     write_tail,
 )
 from kavka.storage.log.truncation import truncate_diverged
+from kavka.storage.log.verification import confirm
 
 logger = get_logger("kavka.storage.truncated")
 
@@ -154,8 +155,10 @@ class TruncatedRecords:
         async with self._copying:
             if not goes_on():
                 return False
-            log.health.require_online()
             first = max(offset, log.deleted_before)
+            # These batches' headers decide where the log is cut, and what the tail holds.
+            confirm(log, [offset - 1, offset, first])
+            log.health.require_online()
             ranges = ranges_from(log, first)
             tail = self._tail_of(log, first, ranges, is_superseded) if ranges else None
             if tail is None or not self._keeps(log, tail):

@@ -8,19 +8,13 @@ from kavka.broker.fetch.conversion import _cut_at_damage
 from kavka.broker.share.fetch.reader import ReadableBatches
 from kavka.protocol.errors import ErrorCode, KafkaError
 from kavka.storage.log.log import Log
-from kavka.storage.log.truncation import truncate_diverged
 from kavka.storage.log.verification import screen_slice
 from kavka.storage.log.walk import walk
-from tests.support.logs import PartitionDir, append, batch, offset_for_timestamp, records
+from tests.support.logs import PartitionDir, append, batch, offset_for_timestamp
 
 SIZE = len(batch("v")[1])
 BASE_OFFSET, DELTA = (0, 8), (23, 4)  # a field's position and size
 FAR = 1 << 25
-
-# The batch, its field and the field's value, each of which makes the batch claim offset 3.
-claims_of_offset_3 = pytest.mark.parametrize(
-    "claim", [(1, DELTA, 2), (1, DELTA, FAR), (1, BASE_OFFSET, 3), (0, BASE_OFFSET, 3)], ids=str
-)
 
 
 @pytest.fixture(params=["cached positions", "reopened"])
@@ -47,34 +41,23 @@ def damage(log: Log, offset: int, field: tuple[int, int], value: int) -> None:
         file.write(value.to_bytes(size))
 
 
-@claims_of_offset_3
+@pytest.mark.parametrize(
+    "claim", [(1, DELTA, 2), (1, DELTA, FAR), (1, BASE_OFFSET, 3), (0, BASE_OFFSET, 3)], ids=str
+)
 def test_a_read_starts_at_the_intact_batch(log: Log, claim) -> None:
     damage(log, *claim)
     assert log.read(3, 1 << 20, 6).position == 3 * SIZE
 
 
-def test_a_fetch_that_an_index_of_kafka_has_misled_sends_nothing(tmp_path) -> None:
+def test_a_fetch_that_an_index_of_kafka_has_misled_must_be_repeated(tmp_path) -> None:
     log = filled(tmp_path, 12)
     log.files.active.offset_index.append(9, 5 * SIZE)  # for an append of five batches
     damage(log, 5, BASE_OFFSET, 9)
     part = log.read(9, 1 << 20, 12)
-    assert _cut_at_damage(Mock(), log, part, screen_slice(log, part)) == 9
-    assert part.empty
+    with pytest.raises(KafkaError) as raised:
+        _cut_at_damage(Mock(), log, part, screen_slice(log, part))
+    assert raised.value.code is ErrorCode.KAFKA_STORAGE_ERROR
     assert log.read(9, 1 << 20, 12).position == 9 * SIZE
-
-
-@claims_of_offset_3
-def test_a_truncation_keeps_the_intact_batches_below_its_offset(log: Log, claim) -> None:
-    damage(log, *claim)
-    truncate_diverged(log, 3)
-    assert log.log_end_offset == 3
-    assert [each.offset for each in records(log.read(2, 1 << 20, 3).view())] == [2]
-
-
-def test_a_truncation_ignores_the_offset_of_a_damaged_batch_that_it_removes(log: Log) -> None:
-    damage(log, 4, BASE_OFFSET, 0)
-    truncate_diverged(log, 4)
-    assert (log.log_end_offset, log.files.active.size) == (4, 4 * SIZE)
 
 
 @pytest.mark.parametrize("offset", [1, 5])

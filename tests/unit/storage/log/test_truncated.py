@@ -121,6 +121,33 @@ def test_deleted_records_do_not_come_back(tmp_path) -> None:
     assert export(tmp_path) == VALUES[7:]
 
 
+@pytest.mark.parametrize(
+    ("damage", "end"),
+    [
+        pytest.param({(14, 23): (1 << 25).to_bytes(4)}, 18, id="earlier delta"),
+        pytest.param({(14, 0): (18).to_bytes(8)}, 18, id="earlier base offset"),
+        pytest.param({(18, 0): bytes(8)}, 18, id="lower base offset"),
+        pytest.param({(18, 0): (1 << 25).to_bytes(8)}, 18, id="higher base offset"),
+        pytest.param({(16, 100): b"?", (18, 100): b"?"}, 16, id="values on both sides"),
+    ],
+)
+def test_a_truncation_beside_damage_keeps_or_sets_aside_every_batch(tmp_path, damage, end) -> None:
+    async def main() -> None:
+        without_index = {"log_segment_bytes": "100000", "log_index_interval_bytes": "100000"}
+        async with running(tmp_path, **without_index) as broker:
+            segment = broker.log.segments.last
+            with open(segment.path, "r+b") as file:
+                for (offset, byte), data in damage.items():
+                    file.seek(segment.find_position(offset) + byte)
+                    file.write(data)
+            kept_bytes = segment.find_position(end)
+            await broker.truncate(18)
+            assert (broker.log.log_end_offset, segment.size) == (end, kept_bytes)
+            assert broker.tails() == [f"committed-{end}-19"]
+
+    asyncio.run(main())
+
+
 def end_transaction(log: Log, *, commit: bool) -> None:
     marker = EndTxnMarker(ControlType.COMMIT if commit else ControlType.ABORT, 0)
     built = build_end_txn_marker(marker, producer_id=7, producer_epoch=0, timestamp=1)
