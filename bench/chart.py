@@ -22,7 +22,8 @@ ROW_HEIGHT: Final = 26
 BAR_HEIGHT: Final = 16
 TITLE: Final = "Kavka relative to Apache Kafka 4.4"
 FOOTNOTES: Final = (
-    "Kavka 2.0.0 with the extra “fast”. Both brokers parse every record.",
+    "Kavka 2.0.0 with the extra “fast”. Both brokers parse every record. "
+    "Flat-out ratios are means of the rounds.",
     "Flat out, the clients compete with the broker for two cores. "
     "A lead of less than 1.5× can reverse in another run.",
     "Kafka fell behind librdkafka with 100 partitions. bench/RESULTS.md has the method.",
