@@ -4,17 +4,20 @@ import errno
 import os
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from kavka.management.instances import operations, own_files
+from kavka.management.instances import operations, own_files, supervisor_status
 from kavka.management.instances.errors import InstanceError
 from kavka.management.instances.home import JOURNAL, Home
 from kavka.management.instances.security import java_client_file
 from kavka.management.instances.states import Operation, State
+from kavka.runtime import platform
 from kavka.runtime.atomic_file import atomic_file
 from kavka.storage import names
 from kavka.storage.directories.handover import MOVED
@@ -25,6 +28,7 @@ from kavka.storage.log.truncated_files import Tail
 from tests.instances.conftest import end_all, free_ports
 from tests.instances.samples import PASSWORD, instance
 from tests.support import cli
+from tests.support.broker_process import wait_for
 from tests.upgrade import archives
 
 SEGMENT = "00000000000000000000.log"
@@ -254,6 +258,17 @@ def test_a_repeated_delete_resumes_an_interrupted_one(has_erased_the_data, folde
     done = delete(folder)
     assert (done.returncode, done.stderr) == (0, "")
     assert files_in(folder.home.path) == [".lock", JOURNAL]
+
+
+def test_a_deletion_is_done_only_when_the_supervisor_has_removed_the_directory(folder, monkeypatch):
+    deleting = operations.submit(folder, Operation.DELETE, "me", notify=lambda folder: None)
+    with ThreadPoolExecutor() as threads, folder.home.locked():
+        (folder.path / "instance.json").unlink()
+        monkeypatch.setattr(platform, "lock_file", lock := Mock(wraps=platform.lock_file))
+        following = threads.submit(list, supervisor_status.progress(folder, deleting))
+        wait_for("a wait for the lock", lambda: lock.called or following.done())
+        assert not following.done()
+    assert following.result() == []
 
 
 ERASING_SUPERVISOR = """

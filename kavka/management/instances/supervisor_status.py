@@ -130,7 +130,8 @@ def progress(folder: Folder, started: Instance) -> Iterator[str]:
         current = folder.try_read()
         if current is None:
             if work.operation in (Operation.DELETE, Operation.FORGET):
-                return
+                with folder.home.locked():  # the supervisor holds it until the directory is gone
+                    return
             raise InstanceError(tr("%(name)s no longer exists", name=started.name))
         past = next((each for each in current.past if each.began_ms == work.began_ms), None)
         if past is not None:
