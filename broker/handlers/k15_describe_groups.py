@@ -25,6 +25,7 @@ from kavka.broker.security.authorization import (
     is_allowed,
 )
 from kavka.protocol.errors import ErrorCode
+from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.protocol.messages.k15_describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 _FIRST_WITH_NOT_FOUND = 6
+# Old releases have no group configs. The console has them under any `compatibility`.
 _CONFIG_OPERATIONS = 1 << Operation.DESCRIBE_CONFIGS | 1 << Operation.ALTER_CONFIGS
 
 
@@ -54,7 +56,8 @@ def handle(
                 group.authorized_operations = authorized_operations(
                     broker, request, Resource.GROUP, group_id
                 )
-                if broker.config.get_str("compatibility") != "latest":  # no group configs
+                imitates_old_kafka = broker.config.get_str("compatibility") != "latest"
+                if imitates_old_kafka and request.client_id != CONSOLE_CLIENT_ID:
                     group.authorized_operations &= ~_CONFIG_OPERATIONS
         response.groups.append(group)
         yield
