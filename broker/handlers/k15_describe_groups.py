@@ -16,7 +16,9 @@ huge response.
 
 from typing import TYPE_CHECKING
 
+from kavka.broker.config_changes import ConfigResourceType
 from kavka.broker.groups.model import GroupState
+from kavka.broker.handlers.k32_describe_configs import is_known_type
 from kavka.broker.requests.time_slicing import SlicedWork
 from kavka.broker.security.authorization import (
     Operation,
@@ -25,7 +27,6 @@ from kavka.broker.security.authorization import (
     is_allowed,
 )
 from kavka.protocol.errors import ErrorCode
-from kavka.protocol.keys import CONSOLE_CLIENT_ID
 from kavka.protocol.messages.k15_describe_groups import (
     DescribedGroup,
     DescribedGroupMember,
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     from kavka.broker.requests.request import Request
 
 _FIRST_WITH_NOT_FOUND = 6
-# Old releases have no group configs. The console has them under any `compatibility`.
 _CONFIG_OPERATIONS = 1 << Operation.DESCRIBE_CONFIGS | 1 << Operation.ALTER_CONFIGS
 
 
@@ -56,8 +56,7 @@ def handle(
                 group.authorized_operations = authorized_operations(
                     broker, request, Resource.GROUP, group_id
                 )
-                imitates_old_kafka = broker.config.get_str("compatibility") != "latest"
-                if imitates_old_kafka and request.client_id != CONSOLE_CLIENT_ID:
+                if not is_known_type(broker, request, ConfigResourceType.GROUP):
                     group.authorized_operations &= ~_CONFIG_OPERATIONS
         response.groups.append(group)
         yield
