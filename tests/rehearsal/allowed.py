@@ -25,6 +25,8 @@ _EXPANSION_CHANGES = (
 )
 
 ALLOWED = [
+    Allowed("upgrade", "settings", r"validate\.all\.batches.* is 'true'", "upgrade.md#brokers"),
+    Allowed("upgrade", "settings", r"^min\.insync\.replicas.* is '2'", "upgrade.md#clusters"),
     Allowed(
         "expand|expand-instance",
         "settings",
