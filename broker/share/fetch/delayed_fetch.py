@@ -294,7 +294,10 @@ class DelayedShareFetch(DelayedOperation):
                         continue
                     acquired = records.acquire(claim, batches.batch_end)
                     if acquired and self._config.share_isolation_level == "read_committed":
-                        acquired, aborted = without(acquired, batches.aborted(acquired))
+                        ranges, end = batches.aborted(acquired)
+                        acquired, unchecked = without(acquired, [(end, acquired[-1].last_offset)])
+                        records.cancel(claim.member_id, unchecked)
+                        acquired, aborted = without(acquired, ranges)
                         records.discard(aborted)
                     if not acquired:
                         continue

@@ -1,7 +1,9 @@
 """Finding the stored batches for acquired offsets, through the offset index and batch headers."""
 
 from collections import defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
 
 from kavka.broker.share.fetch.in_flight import AcquiredRange
 from kavka.protocol.errors import ErrorCode, KafkaError
@@ -10,7 +12,18 @@ from kavka.storage.log.fetch_slice import FetchSlice
 from kavka.storage.log.log import Log
 from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.txn_index import AbortedTxn
-from kavka.storage.log.verification import confirm
+from kavka.storage.log.verification import confirm, screen_slice
+
+_DISCARDED_BYTES_MAX: Final = 1 << 20  # verified on the event loop for one read
+
+
+@dataclass(slots=True)
+class _Run:
+    """Adjacent batches of aborted transactions."""
+
+    expected: int  # the offset that follows the batch before them
+    first: BatchPosition
+    last: BatchPosition
 
 
 class ReadableBatches:
@@ -64,34 +77,57 @@ class ReadableBatches:
         start = self._find(first_offset).position
         return self._segment.slice(start, last.position + last.size - start, first_offset)
 
-    def aborted(self, acquired: Sequence[AcquiredRange]) -> list[tuple[int, int]]:
-        """Return the offset ranges of the batches that belong to aborted transactions.
+    def aborted(self, acquired: Sequence[AcquiredRange]) -> tuple[list[tuple[int, int]], int]:
+        """Return the offset ranges of the aborted batches, and the offset where the search ended.
 
-        Only the batches from the first to the last acquired offset are examined. Transaction
-        markers are not included in the ranges.
+        The search covers the batches from the first to the last acquired offset, or ends early
+        after many aborted bytes. The ranges are verified, because the group will skip them for
+        good. They include no transaction markers.
         """
-        first_offset = acquired[0].first_offset
-        records = self.slice(first_offset, acquired[-1].last_offset)
+        first_offset, end_offset = acquired[0].first_offset, acquired[-1].last_offset + 1
+        records = self.slice(first_offset, end_offset - 1)
+        runs: list[_Run] = []
+        size = 0
+        for expected, batch in self._aborted_batches(records):
+            if runs and batch.adjoins(runs[-1].last):
+                runs[-1].last = batch
+            else:
+                runs.append(_Run(expected, batch, batch))
+            if (size := size + batch.size) >= _DISCARDED_BYTES_MAX:
+                end_offset = batch.last_offset + 1
+                break
+        for run in runs:
+            self._verify(run, records)
+        return [(run.first.base_offset, run.last.last_offset) for run in runs], end_offset
+
+    def _aborted_batches(self, records: FetchSlice) -> Iterator[tuple[int, BatchPosition]]:
+        """Yield each aborted batch of a slice, after the offset that is expected at its start."""
+        following = records.first_offset_hint
         transactions: defaultdict[int, deque[AbortedTxn]] = defaultdict(deque)
-        for each in aborted_transactions(self._log, first_offset, records):
+        for each in aborted_transactions(self._log, following, records):
             transactions[each.producer_id].append(each)
         if records.size < records.available:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "A transaction's marker may be damaged.")
-        ranges: list[tuple[int, int]] = []
         if not transactions:
-            return ranges
+            return
         for batch in self._segment.batches(records.position, records.position + records.size):
-            header, first = batch.header, batch.base_offset
+            expected, following = following, batch.last_offset + 1
+            header = batch.header
             if header is None or not header.is_transactional or header.is_control:
                 continue
             own = transactions[header.producer_id]
-            while own and own[0].last_offset < first:
+            while own and own[0].last_offset < batch.base_offset:
                 own.popleft()
-            if own and own[0].first_offset <= first:
-                if ranges and ranges[-1][1] == first - 1:
-                    first = ranges.pop()[0]
-                ranges.append((first, batch.last_offset))
-        return ranges
+            if own and own[0].first_offset <= batch.base_offset:
+                yield expected, batch
+
+    def _verify(self, run: _Run, records: FetchSlice) -> None:
+        """Raise CORRUPT_MESSAGE if ``records`` are damaged up to the end of ``run``."""
+        log, segment, start = self._log, self._segment, run.first.position
+        part = segment.slice(start, run.last.end - start, run.expected)
+        confirm(log, screen_slice(log, part).suspects)
+        if segment.readable_end(records.first_offset_hint, records.position) < run.last.end:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "An aborted batch may be damaged.")
 
     def _find(self, offset: int) -> BatchPosition:
         """Return the first batch that ends at or after ``offset``, or else the last batch."""
