@@ -10,7 +10,7 @@ from kavka.broker.fetch.min_bytes import MUST_READ, ByteCount
 from kavka.broker.network.writer import memory_to_send
 from kavka.broker.requests.deferred import run_in_background
 from kavka.broker.requests.request import Part, Pending, Raw, Request
-from kavka.broker.share.fetch.in_flight import AcquiredRange, Claim
+from kavka.broker.share.fetch.in_flight import AcquiredRange, Claim, InFlightRecords
 from kavka.broker.share.fetch.manager import AcknowledgeResults, SharePartitionManager
 from kavka.broker.share.fetch.partition import SharePartition
 from kavka.broker.share.fetch.reader import ReadableBatches, without
@@ -294,11 +294,7 @@ class DelayedShareFetch(DelayedOperation):
                         continue
                     acquired = records.acquire(claim, batches.batch_end)
                     if acquired and self._config.share_isolation_level == "read_committed":
-                        ranges, end = batches.aborted(acquired)
-                        acquired, unchecked = without(acquired, [(end, acquired[-1].last_offset)])
-                        records.cancel(claim.member_id, unchecked)
-                        acquired, aborted = without(acquired, ranges)
-                        records.discard(aborted)
+                        acquired = _drop_aborted(records, batches, claim.member_id, acquired)
                     if not acquired:
                         continue
                     sent = batches.slice(acquired[0].first_offset, acquired[-1].last_offset)
@@ -449,6 +445,23 @@ class _Loaded(NamedTuple):
     records: Part
     end_offset: int | None = None  # set if the records from this offset on may be missing
     error: KafkaError | None = None
+
+
+def _drop_aborted(
+    records: InFlightRecords,
+    batches: ReadableBatches,
+    member_id: str,
+    acquired: list[AcquiredRange],
+) -> list[AcquiredRange]:
+    """Finish the aborted records among those just acquired, and return the ranges to send."""
+    ranges, end = batches.aborted(acquired)
+    checked, unchecked = without(acquired, [(end, acquired[-1].last_offset)])
+    records.cancel(member_id, unchecked)
+    committed, aborted = without(checked, ranges)
+    records.discard(aborted)
+    if ranges and ranges[0][0] <= batches.first_offset:
+        records.skip_to(ranges[0][1] + 1)  # or each part of a large batch would verify it anew
+    return committed
 
 
 def _awaits_repair(share: SharePartition, error: KafkaError) -> bool:

@@ -299,7 +299,7 @@ class InFlightRecords:
         self._compact()
 
     def skip_to(self, offset: int) -> None:
-        """Mark available records below ``offset`` as finished, since compaction removed them."""
+        """Mark available records below ``offset`` as finished: they are gone or aborted."""
         if offset > self.end_offset:
             self._extend(offset - 1, _FINISHED, 0)
         for span in self._carve(self.start_offset, offset - 1):

@@ -19,7 +19,7 @@ _DISCARDED_BYTES_MAX: Final = 1 << 20  # verified on the event loop for one read
 
 @dataclass(slots=True)
 class _Run:
-    """Adjacent batches of aborted transactions."""
+    """Adjacent batches."""
 
     expected: int  # the offset that follows the batch before them
     first: BatchPosition
@@ -69,6 +69,8 @@ class ReadableBatches:
         returned. An offset in a gap between two batches is returned unchanged.
         """
         batch = self._find(offset)
+        if batch.last_offset < self._offset:  # nothing would be acquired, and so nothing verified
+            self._verify(_Run(self._offset, self._first, batch))
         return batch.last_offset if _contains(batch, offset) else offset
 
     def slice(self, first_offset: int, last_offset: int) -> FetchSlice:
@@ -97,7 +99,7 @@ class ReadableBatches:
                 end_offset = batch.last_offset + 1
                 break
         for run in runs:
-            self._verify(run, records)
+            self._verify(run)
         return [(run.first.base_offset, run.last.last_offset) for run in runs], end_offset
 
     def _aborted_batches(self, records: FetchSlice) -> Iterator[tuple[int, BatchPosition]]:
@@ -121,13 +123,13 @@ class ReadableBatches:
             if own and own[0].first_offset <= batch.base_offset:
                 yield expected, batch
 
-    def _verify(self, run: _Run, records: FetchSlice) -> None:
-        """Raise CORRUPT_MESSAGE if ``records`` are damaged up to the end of ``run``."""
+    def _verify(self, run: _Run) -> None:
+        """Verify a run. Raise CORRUPT_MESSAGE if there is damage anywhere up to its end."""
         log, segment, start = self._log, self._segment, run.first.position
         part = segment.slice(start, run.last.end - start, run.expected)
         confirm(log, screen_slice(log, part).suspects)
-        if segment.readable_end(records.first_offset_hint, records.position) < run.last.end:
-            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, "An aborted batch may be damaged.")
+        if segment.readable_end(self._offset, self._first.position) < run.last.end:
+            raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"Damage follows offset {self._offset}.")
 
     def _find(self, offset: int) -> BatchPosition:
         """Return the first batch that ends at or after ``offset``, or else the last batch."""

@@ -1,4 +1,6 @@
-"""A read_committed share group discards only intact batches of aborted transactions."""
+"""A share group verifies the batches that it passes over, such as aborted ones."""
+
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +13,7 @@ from tests.unit.broker.share.fetch.test_min_bytes import on_loop
 
 BASE_OFFSET, DELTA, PRODUCER_ID = (0, 8), (23, 4), (43, 8)  # a field's position and size
 FAR = 1 << 20
+RECORD_LIMIT = 1
 
 
 def begin(connection, queue, name):
@@ -44,10 +47,10 @@ def offsets(ranges):
     return [offset for first, last, _ in ranges for offset in range(first, last + 1)]
 
 
-def read_until_error(member):
+def read_until_error(member, **fields):
     found = []
     while 11 not in found:
-        response = member.share_fetch()
+        response = member.share_fetch(**fields)
         if any(each.error_code for each in partitions_of(response)):
             break
         found += offsets(acquired(response))
@@ -94,3 +97,21 @@ def test_a_read_ends_after_a_bounded_amount_of_aborted_records(queue, log, monke
     assert member.acquire() == [(0, 1, 1)]
     assert member.acquire() == [(4, 5, 1)]
     assert member.acquire() == [(8, 11, 1)]
+
+
+def test_an_aborted_batch_is_verified_once_for_all_its_records(queue, log, monkeypatch):
+    screened = Mock(wraps=reader.screen_slice)
+    monkeypatch.setattr(reader, "screen_slice", screened)
+    member = queue.member()
+    found = [member.acquire(max_records=1, share_acquire_mode=RECORD_LIMIT) for _ in range(3)]
+    assert found == [[(0, 0, 1)], [(1, 1, 1)], [(4, 4, 1)]]
+    assert screened.call_count == 1
+
+
+@pytest.mark.parametrize(("field", "value"), [(BASE_OFFSET, 0), (DELTA, 1 << 31)], ids=str)
+def test_a_batch_that_seems_to_end_early_is_reported(broker, queue, log, field, value):
+    segment, member = log.files.active, queue.member()
+    position = on_loop(broker, segment.find_position, 4)
+    overwrite(segment, position + field[0], value.to_bytes(field[1]))
+    assert read_until_error(member, max_records=1) == [0, 1]
+    assert log.is_damaged
