@@ -31,6 +31,7 @@ MONTHS = int(os.environ.get("YEAR_MONTHS", FULL_YEAR))
 MINUTES_IN_A_ROW = 10
 SHORT_SKIP_SECONDS = 5  # far below replica.lag.time.max.ms
 ABORT_SECONDS = 80  # transaction.timeout.ms, and two checks for it
+ELECTION_SECONDS = 330  # leader.imbalance.check.interval.seconds, and time to follow the leaders
 MACHINE_RULES = {"cpu-core-load", "memory-usage", "volume-usage", "disk-usage"}
 """The rules that measure the real machine, which other tests share."""
 
@@ -84,7 +85,7 @@ class Year:
                 samples.append(footprint.measure(self.deployment))
         self.workload.use_temporary_topic()
         self.workload.abandon_transaction()
-        self.pass_transaction_timeout()
+        self.pass_slowly(ABORT_SECONDS)
         self.pass_minutes()
         self.workload.verify()
         for page in ("/", "/monitoring", "/alarms", "/capacity"):
@@ -92,12 +93,12 @@ class Year:
         written = footprint.written(self.deployment) - written_before
         return footprint.average(samples) | written
 
-    def pass_transaction_timeout(self) -> None:
-        """Let the coordinator abort, in skips that are too short to make followers lag.
+    def pass_slowly(self, seconds: int) -> None:
+        """Pass time in skips that are too short to make followers lag.
 
-        If the abort's write came with a minute's skip, the ISR would shrink and raise an alarm.
+        After an abort or an election, a minute's skip could shrink the ISR and raise an alarm.
         """
-        end = self.clock.now() + ABORT_SECONDS
+        end = self.clock.now() + seconds
         while self.clock.now() < end:
             self.deployment.await_idle()
             self.clock.skip_to_next(SHORT_SKIP_SECONDS)
@@ -144,6 +145,7 @@ def test_a_year_without_an_operator(year: Year) -> None:
     year.deployment.get("/")  # waits for the console
     year.workload.transact()
     year.workload.verify()
+    year.pass_slowly(ELECTION_SECONDS)
     year.pass_minutes()
     assert year.days_in_charts() >= min(MONTHS * MONTH_DAYS, 179)
     false_alarms = [each["text"] for each in year.notifications()]
