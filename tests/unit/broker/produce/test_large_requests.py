@@ -2,7 +2,7 @@
 
 import random
 import weakref
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
@@ -16,6 +16,7 @@ from kavka.protocol.records.batch import Record, build_batch
 from kavka.protocol.records.walker import walker
 from kavka.replication.replicas.replica_manager import ReplicaManager
 from kavka.testing import Kavka
+from tests.support.broker_loop import on_loop
 from tests.support.broker_process import wait_for
 from tests.support.wire import WireClient, produce_request
 
@@ -139,12 +140,6 @@ def broker():
 
 def connect(broker):
     return WireClient(int(broker.bootstrap.rpartition(":")[2]))
-
-
-def on_loop(broker, action):
-    done = Future()
-    broker.parts.loop.call_soon_threadsafe(lambda: done.set_result(action()))
-    done.result(60)
 
 
 def test_requests_that_are_held_during_a_start_keep_their_records(buffers, broker):

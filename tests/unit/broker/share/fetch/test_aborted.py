@@ -6,10 +6,10 @@ import pytest
 
 from kavka.broker.share.fetch import reader
 from kavka.protocol.errors import ErrorCode
+from tests.support.broker_loop import on_loop
 from tests.support.broker_process import wait_for
 from tests.support.wire_producer import TransactionalProducer, TransactionClient
 from tests.support.wire_share_consumer import acquired, partitions_of
-from tests.unit.broker.share.fetch.test_min_bytes import on_loop
 
 BASE_OFFSET, DELTA, PRODUCER_ID = (0, 8), (23, 4), (43, 8)  # a field's position and size
 FAR = 1 << 20

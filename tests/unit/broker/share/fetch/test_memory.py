@@ -1,6 +1,5 @@
 """Fetch and ShareFetch responses that take memory wait for the response budget."""
 
-import asyncio
 import select
 import socket
 import ssl
@@ -11,6 +10,7 @@ import pytest
 from kavka.broker.embed import EmbeddedBroker
 from kavka.config.limits import MIB
 from kavka.protocol.messages.k01_fetch import FetchResponse
+from tests.support.broker_loop import on_loop
 from tests.support.broker_process import free_port, wait_for
 from tests.support.certificates import PASSWORD
 from tests.support.wire_share_consumer import Queue, acquired, partitions_of, port_of
@@ -24,13 +24,6 @@ def budget(broker):
     budget = broker.parts.network.manager.response_budget
     yield budget
     wait_for("all memory to be freed", lambda: not budget.used and not budget._waiting)
-
-
-def on_loop(broker, function, *arguments):
-    async def call():
-        function(*arguments)
-
-    asyncio.run_coroutine_threadsafe(call(), broker.parts.loop).result()
 
 
 @contextmanager

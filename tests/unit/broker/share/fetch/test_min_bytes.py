@@ -1,7 +1,6 @@
 """A Fetch or ShareFetch that counts towards ``min_bytes`` responds when a full read would."""
 
 import random
-from concurrent.futures import Future
 from functools import partial
 
 import pytest
@@ -15,6 +14,7 @@ from kavka.protocol.messages import k30_create_acls as k30
 from kavka.protocol.messages.k01_fetch import FetchResponse
 from kavka.storage.integrity.survey import Damage
 from kavka.storage.log.truncation import truncate
+from tests.support.broker_loop import on_loop
 from tests.support.broker_process import wait_for
 from tests.support.logs import topic_config
 from tests.support.scale import scaled
@@ -23,13 +23,6 @@ from tests.unit.broker.fetch.harness import FOREVER_MS, batch_counts, request
 
 TOPIC, READ, WRITE, DENY, ALLOW = 2, 3, 4, 2, 3
 SIZE = len(batch(1))
-
-
-def on_loop(broker, function, *arguments):
-    """Call a function on the broker's event loop, after the callbacks that are already due."""
-    result = Future()
-    broker.parts.loop.call_soon_threadsafe(lambda: result.set_result(function(*arguments)))
-    return result.result(30)
 
 
 def park(broker, send):
