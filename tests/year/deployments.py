@@ -172,7 +172,8 @@ class Managed(Deployment):
     def stop(self) -> None:
         if supervisor := self._servers().get("supervisor"):
             supervisor.terminate()
-            wait_for("the instance to stop", lambda: not self._servers(), timeout=180)
+            paths = list(self.directory.glob(_PID_FILES))
+            wait_for("the instance to stop", lambda: not any(map(find, paths)), timeout=180)
 
     def renew_token(self) -> None:
         user = Browser(self.console.url.geturl(), self.console.context)
