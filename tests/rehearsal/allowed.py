@@ -26,7 +26,12 @@ _EXPANSION_CHANGES = (
 
 ALLOWED = [
     Allowed("upgrade", "settings", r"validate\.all\.batches.* is 'true'", "upgrade.md#brokers"),
-    Allowed("upgrade", "settings", r"^min\.insync\.replicas.* is '2'", "upgrade.md#clusters"),
+    Allowed(
+        "upgrade|expand",
+        "settings",
+        r"^min\.insync\.replicas.* is '2'",
+        "reference/cluster.md#the-minimum-isr",
+    ),
     Allowed(
         "expand|expand-instance",
         "settings",
