@@ -265,8 +265,8 @@ def test_the_image_becomes_healthy_with_all_brokers_and_its_topics(zookeeper, tm
     with subprocess.Popen(command, env=os.environ | variables, stdout=subprocess.PIPE) as service:
         try:
             wait_for("health", ready.exists)
-            admin = AdminClient({"bootstrap.servers": f"127.0.0.1:{port}", "log_level": 0})
-            topic = admin.list_topics(timeout=60).topics["t"]
+            # Ask the broker that created it, because the others learn of it a moment later.
+            topic = read_metadata(port).topics["t"]
             assert sorted(topic.partitions[0].replicas) == [1, 101, 201]
             lines = [service.stdout.readline() for _ in range(4)]
             assert [b"is ready" in each for each in lines] == [True, True, True, False]
