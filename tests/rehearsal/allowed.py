@@ -29,7 +29,7 @@ ALLOWED = [
     Allowed(
         "upgrade|expand",
         "settings",
-        r"^min\.insync\.replicas.* is '2'",
+        r"^min\.insync\.replicas.* is '2' instead of '1'",
         "reference/cluster.md#the-minimum-isr",
     ),
     Allowed(
