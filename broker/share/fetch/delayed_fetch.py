@@ -459,8 +459,10 @@ def _drop_aborted(
     records.cancel(member_id, unchecked)
     committed, aborted = without(checked, ranges)
     records.discard(aborted)
-    if ranges and ranges[0][0] <= batches.first_offset:
-        records.skip_to(ranges[0][1] + 1)  # or each part of a large batch would verify it anew
+    begins_aborted = bool(ranges) and ranges[0][0] <= batches.first_offset
+    if begins_aborted:
+        # Finish the whole batch, or the read of each further part would verify it again.
+        records.skip_to(ranges[0][1] + 1)
     return committed
 
 

@@ -95,7 +95,8 @@ class ReadableBatches:
                 runs[-1].last = batch
             else:
                 runs.append(_Run(expected, batch, batch))
-            if (size := size + batch.size) >= _DISCARDED_BYTES_MAX:
+            size += batch.size
+            if size >= _DISCARDED_BYTES_MAX:
                 end_offset = batch.last_offset + 1
                 break
         for run in runs:
