@@ -266,6 +266,13 @@ def test_a_new_key_is_rejected_until_its_file_is_written_again(volume, tmp_path,
     disks.run()
 
 
+def take_late_error(path):
+    """Take the second error that btrfs can report for one failure, once the write has ended."""
+    subprocess.run(["sync", "--file-system", path], capture_output=True)
+    with suppress(OSError), path.open() as file:
+        os.fsync(file.fileno())
+
+
 @pytest.mark.parametrize("volume", ["btrfs"], indirect=True)
 @pytest.mark.parametrize("is_offline", [False, True])
 def test_a_new_key_whose_failure_btrfs_hides_is_stored_before_its_use(volume, tmp_path, is_offline):
@@ -277,6 +284,7 @@ def test_a_new_key_whose_failure_btrfs_hides_is_stored_before_its_use(volume, tm
         file.flush()
         with pytest.raises(OSError, match=FAILED_WRITE):
             os.fsync(file.fileno())
+    take_late_error(keys)
     written = keys.read_bytes()
     if is_offline:
         assert not run("encrypt", disks.paths[0], "--encryption-keys", str(keys)).returncode
