@@ -37,13 +37,16 @@ def screen_slice(log: Log, part: FetchSlice) -> Screened:
 
 
 def confirm(log: Log, suspects: list[int]) -> None:
-    """Verify the first batch at or after each of these offsets, and mark it if it is damaged."""
+    """Verify the first batch at or after each of these offsets, and mark it if it is damaged.
+
+    Raises KAFKA_STORAGE_ERROR if a read fails, so that no caller takes the batch for intact.
+    """
     active = log.segments.last
     active.exact_end = log.log_end_offset
     try:
         for offset in dict.fromkeys(suspects):
             if log.offline is None and offset < log.log_end_offset:
-                with suppress(KafkaError), log.health.during("read"):  # either was logged
+                with log.health.during("read"), suppress(KafkaError):  # a missing file is marked
                     for segment in log.segments.reaching(offset):
                         if segment.size and segment.verify(offset) < segment.size:
                             break

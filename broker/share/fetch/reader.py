@@ -128,9 +128,14 @@ class ReadableBatches:
         """Verify a run. Raise CORRUPT_MESSAGE if there is damage anywhere up to its end."""
         log, segment, start = self._log, self._segment, run.first.position
         part = segment.slice(start, run.last.end - start, run.expected)
-        confirm(log, screen_slice(log, part).suspects)
+        screened = screen_slice(log, part)
+        confirm(log, screened.suspects)
         if segment.readable_end(self._offset, self._first.position) < run.last.end:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"Damage follows offset {self._offset}.")
+        # After a passing read error, the suspect proves intact, but later batches were not seen.
+        if start + screened.size < run.last.position:
+            message = f"Offset {self._offset} must be read again."
+            raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, message)
 
     def _find(self, offset: int) -> BatchPosition:
         """Return the first batch that ends at or after ``offset``, or else the last batch."""

@@ -1,11 +1,13 @@
 """A share group verifies the batches that it passes over, such as aborted ones."""
 
+import errno
 from unittest.mock import Mock
 
 import pytest
 
 from kavka.broker.share.fetch import reader
 from kavka.protocol.errors import ErrorCode
+from kavka.storage.log import verification
 from tests.support.broker_loop import on_loop
 from tests.support.broker_process import wait_for
 from tests.support.wire_producer import TransactionalProducer, TransactionClient
@@ -89,6 +91,62 @@ def test_damage_discards_no_committed_record(broker, queue, log, aborter, offset
     overwrite(segment, position, intact)
     on_loop(broker, setattr, segment, "damage", ())
     assert before + read_until_error(member) == [0, 1, 4, 5, 8, 9, 10, 11]
+
+
+def fail_verification(patch, segment):
+    patch.setattr(type(segment), "verify", Mock(side_effect=OSError(errno.ENOMEM, "No memory")))
+
+
+@pytest.mark.parametrize(
+    ("offset", "field", "value"), [(2, DELTA, 3), (4, PRODUCER_ID, None)], ids=str
+)
+def test_a_failed_verification_discards_nothing(
+    broker, queue, log, aborter, monkeypatch, offset, field, value
+):
+    segment, member = log.files.active, queue.member()
+    position = on_loop(broker, segment.find_position, offset) + field[0]
+    intact = overwrite(segment, position, (aborter if value is None else value).to_bytes(field[1]))
+    with monkeypatch.context() as patch:
+        fail_verification(patch, segment)
+        (partition,) = partitions_of(member.share_fetch())
+    assert partition.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    overwrite(segment, position, intact)
+    assert read_until_error(member) == [0, 1, 4, 5, 8, 9, 10, 11]
+
+
+@pytest.mark.parametrize(("offset", "value"), [(2, 3), (4, 6)], ids=["skipped", "delivered"])
+def test_a_failed_verification_leaves_no_gap(broker, queue, log, monkeypatch, offset, value):
+    queue.configure(share_isolation_level="read_uncommitted")
+    segment, member = log.files.active, queue.member()
+    assert member.acquire(max_records=2) == [(0, 1, 1)]
+    position = on_loop(broker, segment.find_position, offset)
+    intact = overwrite(segment, position, value.to_bytes(BASE_OFFSET[1]))
+    with monkeypatch.context() as patch:
+        patch.setattr(type(broker.parts.logs.scrubber), "must_verify", Mock(return_value=True))
+        fail_verification(patch, segment)
+        (partition,) = partitions_of(member.share_fetch())
+    assert partition.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    overwrite(segment, position, intact)
+    assert member.acquire() == [(2, 11, 1)]
+
+
+def test_a_passing_read_error_hides_no_later_damage(broker, queue, log, aborter, monkeypatch):
+    segment, member = log.files.active, queue.member()
+    position = on_loop(broker, segment.find_position, 4) + PRODUCER_ID[0]
+    intact = overwrite(segment, position, aborter.to_bytes(PRODUCER_ID[1]))
+    with monkeypatch.context() as patch:
+        patch.setattr(verification, "read_around_errors", lambda fs, file, size, at: bytes(size))
+        (partition,) = partitions_of(member.share_fetch())
+    assert partition.error_code == ErrorCode.KAFKA_STORAGE_ERROR
+    overwrite(segment, position, intact)
+    assert read_until_error(member) == [0, 1, 4, 5, 8, 9, 10, 11]
+
+
+def test_an_aborted_batch_too_large_to_screen_is_discarded(queue, log, monkeypatch):
+    monkeypatch.setattr(verification, "_CHUNK", 64)
+    monkeypatch.setattr(verification, "SCREENED_BATCH_MAX", 64)
+    monkeypatch.setattr(reader, "_DISCARDED_BYTES_MAX", 64)
+    assert read_until_error(queue.member()) == [0, 1, 4, 5, 8, 9, 10, 11]
 
 
 def test_a_read_ends_after_a_bounded_amount_of_aborted_records(queue, log, monkeypatch):
