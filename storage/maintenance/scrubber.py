@@ -19,7 +19,7 @@ from kavka.runtime.clock import Clock
 from kavka.runtime.loggers import get_logger
 from kavka.runtime.supervision import start_restarting
 from kavka.runtime.time_slicing import iterate_timed
-from kavka.storage.fs import FileSystem, is_out_of_descriptors
+from kavka.storage.fs import FileSystem, is_out_of_descriptors, is_transient
 from kavka.storage.integrity.file_buffer import read_around_errors
 from kavka.storage.integrity.screen import SCREENED_BATCH_MAX, Screened, screen
 from kavka.storage.log.fetch_slice import FetchSlice
@@ -182,7 +182,7 @@ class DirectoryScrub:
                     found = await self._step(log, current, position, offset)
             except KafkaError as error:
                 cause = error.__cause__
-                if isinstance(cause, OSError) and is_out_of_descriptors(cause):
+                if isinstance(cause, OSError) and is_transient(cause):
                     segment = None
                     await asyncio.sleep(_RETRY_SECONDS)
                 else:  # the file is missing, or the log is offline

@@ -14,7 +14,9 @@ from kavka.storage.log.queries import aborted_transactions
 from kavka.storage.log.txn_index import AbortedTxn
 from kavka.storage.log.verification import confirm, screen_slice
 
-_DISCARDED_BYTES_MAX: Final = 1 << 20  # verified on the event loop for one read
+# Verified on the event loop for one read. It must stay below SCREENED_BATCH_MAX and
+# ENCRYPTED_READ_BYTES_MAX, so that only the last batch of a run can escape the screening.
+_DISCARDED_BYTES_MAX: Final = 1 << 20
 
 
 @dataclass(slots=True)
@@ -125,15 +127,19 @@ class ReadableBatches:
                 yield expected, batch
 
     def _verify(self, run: _Run) -> None:
-        """Verify a run. Raise CORRUPT_MESSAGE if there is damage anywhere up to its end."""
+        """Verify a run. Raise CORRUPT_MESSAGE if there is damage anywhere up to its end.
+
+        Raise KAFKA_STORAGE_ERROR if a read has failed.
+        """
         log, segment, start = self._log, self._segment, run.first.position
         part = segment.slice(start, run.last.end - start, run.expected)
         screened = screen_slice(log, part)
         confirm(log, screened.suspects)
         if segment.readable_end(self._offset, self._first.position) < run.last.end:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"Damage follows offset {self._offset}.")
-        # After a passing read error, the suspect proves intact, but later batches were not seen.
-        if start + screened.size < run.last.position:
+        # The screening stops at a suspect, which proves intact after a passing read error.
+        has_unseen_batches = start + screened.size < run.last.position
+        if has_unseen_batches:
             message = f"Offset {self._offset} must be read again."
             raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, message)
 

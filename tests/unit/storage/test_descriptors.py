@@ -289,3 +289,27 @@ def test_scrubbing_waits_for_a_descriptor_and_blames_no_sector(disks, caplog):
 
     disks.run(work)
     assert "unreadable" not in caplog.text
+
+
+@pytest.mark.parametrize("code", [errno.EMFILE, errno.ENOMEM])
+def test_scrubbing_verifies_a_suspect_again_after_a_shortage(disks, monkeypatch, code):
+    async def work(manager):
+        log = backfill(manager.get_or_create(A0, topic_config()), 1)
+        segment = log.segments.first
+        with open(segment.path, "r+b") as file:
+            file.seek(segment.size - 2)
+            file.write(b"\xff\xff")
+        verify, errors = type(segment).verify, [OSError(code, os.strerror(code))]
+
+        def fail_once(*arguments):
+            if errors:
+                raise errors.pop()
+            return verify(*arguments)
+
+        monkeypatch.setattr(type(segment), "verify", fail_once)
+        (scrub,) = manager.scrubber.directories.values()
+        scrub.request(log)
+        await until(lambda: log.is_damaged)
+        assert not errors
+
+    disks.run(work)
